@@ -121,8 +121,11 @@ public struct ReleaseSource: Sendable {
     } else {
       let ignored = try PatternFile.ignored(in: path, notify: notify) ?? []
       options.keptBack = IgnoreExceptions.remembered(of: ignored + exclude)
+      // The machines must get the publisher's answer to a hold, even after a pattern such as `.*`.
+      let hasLifts = PathText.exists("\(path)/\(HoldLifts.fileName)")
+      let lifts = hasLifts ? ["\(Exclusions.exceptionMark)/\(HoldLifts.fileName)"] : []
       // No exception overrides a later pattern.
-      options.exclude = ignored + exclude + [".git"] + OwnDirectories(in: path, cache: cache).patterns
+      options.exclude = ignored + exclude + lifts + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }
     }
     options.copiesLinks = copiesLinks

@@ -163,9 +163,6 @@ struct ReleaseOutput: Sendable {
         "\(stage.channel) is a new channel; the machines of \(target.keyspace) follow \(others)")
     }
     if let warning = stage.version.warning { Output.complain(warning) }
-    if record.pushed?.summary.entriesTotal == 0 {
-      Output.complain("warning: \(stage.version.name) has no files")
-    }
   }
 
   private func printNextSteps(after record: ReleaseRecord) {

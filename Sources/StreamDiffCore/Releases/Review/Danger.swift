@@ -8,7 +8,7 @@ public enum Danger: String, CaseIterable, Sendable {
   case ignored
   /// A person has rolled this content back from the channel.
   case withdrawn
-  /// All files have become empty.
+  /// All files have become empty, or a first release has no files.
   case empty
   /// The top `index.html` is gone, empty or a dead link.
   case noIndex = "no-index"
@@ -39,7 +39,7 @@ public enum Danger: String, CaseIterable, Sendable {
     ![.credentials, .git, .repeatedKeys].contains($0)
   }
   /// The dangers of losing what machines have. They do not apply to a channel that replaces nothing.
-  package static let ofLoss: Set<Danger> = [.empty, .noIndex, .unreadable, .notExecutable, .shrunk]
+  package static let ofLoss: Set<Danger> = [.noIndex, .unreadable, .notExecutable, .shrunk]
   package static let ofPush: [Danger] = [.ignored, .credentials, .git, .openFiles, .databases, .repeatedKeys]
 
   /// The flag that accepts these dangers, such as "--allow empty,no-index".

@@ -91,7 +91,12 @@ package struct ReleaseReview: Sendable {
   }
 
   private var noContent: ReleaseFinding? {
-    ReleaseFinding(.noContent, paths: emptiedFiles) {
+    if facts.isEmptyFirstRelease {
+      return ReleaseFinding(.noContent, paths: [], count: 1) { _ in
+        "SOURCE has no files: check that the build has succeeded"
+      }
+    }
+    return ReleaseFinding(.noContent, paths: emptiedFiles) {
       "all files have become empty (\($0)): check that the build has finished"
     }
   }

@@ -29,7 +29,7 @@ package struct SourceFacts: Sendable {
   /// The files that the former version's patterns exclude.
   package struct KeptBack: Sendable {
     package var paths: [[UInt8]] = []
-    package var rules: Exclusions = .none
+    var rules: Exclusions = .none
   }
 
   /// An ignore file that `publish` does not use, because it is not at the top of the source.
@@ -70,6 +70,8 @@ package struct SourceFacts: Sendable {
   package var modes: FileModes = FileModes()
   /// Whether the source has files or links, and none of them leads to content.
   package var isHollow: Bool = false
+  /// Whether the source has no files, and the deletion guard has no version against which to refuse that.
+  package var isEmptyFirstRelease: Bool = false
   package var indexPage: IndexPage = .present
   package var pointers: [[UInt8]] = []
   package var databases: [Database] = []

@@ -12,13 +12,15 @@ indirect enum LocalSource {
   /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
+  /// - Parameter takesNewest: takes the newest version of an export, and not that of `stable`.
   /// - Parameter credentials: refuses the credentials in the content, before `willRead`.
   /// - Parameter didWalk: see `ScanOptions.didWalk`.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
-    isBase: Bool = false, observer: any TransferObserver, credentials: CredentialCheck? = nil,
+    isBase: Bool = false, takesNewest: Bool = false, observer: any TransferObserver,
+    credentials: CredentialCheck? = nil,
     didWalk: (@Sendable ([FoundEntry], TreeLocation) throws -> Void)? = nil,
     willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
@@ -29,6 +31,11 @@ indirect enum LocalSource {
       return .external(try await ExternalContent(reading: source, excluding: exclusions, observer: observer))
     case .export(let reader):
       if reader.manifest[keyspace]?.kind == .directory { try exclusions.checkForDirectory() }
+      if !isBase, !takesNewest,
+        let stable = try await reader.olderDefault(of: keyspace, excluding: exclusions, observer: observer)
+      {
+        return .export(stable)
+      }
       let source = try await observer.show(.scan(meter, as: activity)) {
         try await FileThreads.run { () throws in
           try ExportSource(reader, keyspace: keyspace, excluding: exclusions, meter: meter)

@@ -61,7 +61,8 @@ package final class Healing: Sendable {
     }
     let local = try await LocalSource.scan(
       opened, keyspace: options.exportedKeyspace ?? keyspace, as: format,
-      excluding: try options.exclusions(for: location), isComplete: false, observer: observer)
+      excluding: try options.exclusions(for: location), isComplete: false, takesNewest: true,
+      observer: observer)
     for entry in local.unread.prefix(PlanSummary.listed) {
       observer.warn("could not read \(printable(entry.path)): \(entry.error.detail)")
     }

@@ -43,8 +43,8 @@ struct UnfinishedFile: Error, Sendable {
   var warning: String {
     guard case .unknown(let owner, let time) = verdict else {
       return
-        "\(printable(path)) is open for writing: nothing is published until it is closed, or unchanged for "
-        + "\(TimeSpan(Self.idleTime)). If it is a log or a database that keeps changing, --exclude it"
+        "\(printable(path)) is open for writing: nothing is published until it is closed. If it is always open, "
+        + "--exclude it, or add \(Danger.openFiles.flag)"
     }
     return
       "\(printable(path)) belongs to \(UserName.of(owner)), so this push cannot ask whether it is open for writing, and "

@@ -47,6 +47,7 @@ final class SourceReview: Sendable {
     }
     guard case .directory(let source) = attempt.local, var facts = await facts(of: source, versions.options)
     else { return nil }
+    facts.isEmptyFirstRelease = source.files == 0 && !baseline.hasVersion
     let allowed = baseline.losesNoFile ? allowed.union(Danger.ofLoss) : allowed
     var former = baseline.reviewed.map { FormerFacts(of: $0) }
     if let version = baseline.reviewed, version.root != source.tree.root {
