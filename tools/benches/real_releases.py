@@ -1,13 +1,12 @@
 """tools/bench real_releases [SERIES…]: publishes successive releases from PyPI, and broken builds of them.
 
-A release must pass without a false warning, unless it drops most of its content or changes its layout. Its dry run,
-which has no local cache, must end like the real one, which may send a patch. A broken build must be refused wherever
-the former release refuses it. Each program has a server and a cache of its own.
+A release must pass without a warning, unless it drops most of its content, changes its layout, or adds a key. Its
+dry run, which has no local cache, must end like the real one, which may send a patch. A broken build must be refused
+wherever the former release refuses it. Each program has a server and a cache of its own.
 """
 
 import argparse
 import itertools
-import json
 import os
 import random
 import re
@@ -40,7 +39,7 @@ COLUMNS = (
     "refused",
     "falsely",
     "falsely by the former",
-    "true warnings",
+    "refused keys",
     "false warnings",
     "broken builds",
     "broken refused",
@@ -53,6 +52,8 @@ class Verdict(NamedTuple):
     is_refused: bool
     stderr: str
     warnings: list[str]
+    # The lines of an ignore file that the refusal offers.
+    exceptions: list[str]
 
 
 @dataclass
@@ -68,15 +69,8 @@ class Publisher:
         environment = os.environ | {"STREAMDIFF_CACHE_DIR": str(cache or self.cache)}
         done = subprocess.run([*command, *flags], capture_output=True, text=True, env=environment, timeout=300)
         require(done.returncode in (0, REFUSED), f"{self.keyspace}: exit {done.returncode}: {done.stderr}")
-        # A refusal prints JSON only in a dry run.
-        findings = json.loads(done.stdout or "{}").get("findings", [])
-        warnings = WARNING.findall(done.stderr)
-        warnings += [
-            f"{finding['message']} {finding['paths']}"
-            for finding in findings
-            if not finding["refused"] and finding["message"] not in done.stderr
-        ]
-        return Verdict(done.returncode == REFUSED, done.stderr.strip(), warnings)
+        exceptions = [line for line in done.stderr.splitlines() if line.startswith("!")]
+        return Verdict(done.returncode == REFUSED, done.stderr.strip(), WARNING.findall(done.stderr), exceptions)
 
     def dry_run(self, source: Path) -> Verdict:
         with scratch(directory=self.cache.parent) as empty_cache:
@@ -86,7 +80,8 @@ class Publisher:
         """Overrides a refusal afterwards, so that the next release follows this one."""
         verdict = self.publish(source)
         if verdict.is_refused:
-            forced = self.publish(source, "--delete-anyway")
+            flags = ["--allow=secrets"] if verdict.exceptions else []
+            forced = self.publish(source, "--delete-anyway", *flags)
             require(not forced.is_refused, f"{self.keyspace}: refused despite --delete-anyway: {forced.stderr}")
         return verdict
 
@@ -143,6 +138,11 @@ class Trial:
         verdict = self.present.release(build)
         former = self.former.release(build)
         reason = self.series.refusable.get(version)
+        if key := self.series.new_keys.get(version):
+            reason = f"adds the key {key}"
+            self.counts["refused keys"] += len(verdict.exceptions)
+            if not any(line.endswith(key) for line in verdict.exceptions):
+                self.misses.append(f"{label} gets no line for {key}: {verdict.stderr}")
         self.counts["updates"] += is_update
         self.counts["refused"] += verdict.is_refused
         if reason:
@@ -153,13 +153,8 @@ class Trial:
                 self.miss("falsely", f"{label} is refused: {verdict.stderr}")
         if dry_run.is_refused != verdict.is_refused:
             self.misses.append(f"{label}: only the {'dry' if dry_run.is_refused else 'real'} run is refused")
-        key = self.series.new_keys.get(version)
         for warning in dict.fromkeys(verdict.warnings + dry_run.warnings):
-            if key and key in warning:
-                self.counts["true warnings"] += 1
-                self.notes.append(f"{label} gets a true warning: {warning}")
-            else:
-                self.miss("false warnings", f"{label} gets a false warning: {warning}")
+            self.miss("false warnings", f"{label} gets a false warning: {warning}")
 
     def try_broken_forms(self, build: Path, version: str, published: str) -> None:
         label = f"{version} after {published}"

@@ -31,6 +31,23 @@ extension EntryPoints {
     try require(written == patterns, "the patterns do not read back")
   }
 
+  static let secretFile = EntryPoint(
+    "secret-file", shape: .lines,
+    dictionary: [
+      "_authToken", "=", "\"auth\":", "${", "-----BEGIN ", "PRIVATE KEY-----", "\"service_account\"",
+    ].map { Array($0.utf8) },
+    seeds: {
+      ["//a/:_authToken=abc\n", "-----BEGIN PRIVATE KEY-----\n", "{\"auth\": \"\"}"].map { Array($0.utf8) }
+    }
+  ) { input, seen in
+    let paths = [".npmrc", ".docker/config.json", "a.pem", "notes"]
+    let verdicts = paths.map { SecretFile.holdsSecret(input, at: Array($0.utf8)) }
+    seen.note("\(verdicts)")
+    guard SecretFile.isKey(input) else { return }
+    try require(!verdicts.contains(false), "a name hides a key")
+    try require(input.first.map(SecretFile.mayBeginKey) == true, "a scan would skip the key")
+  }
+
   /// Takes the paths of `--path` as parts, and a path of the keyspace as the last one.
   static let pathSelection = EntryPoint(
     "path-selection", shape: .parts, dictionary: ["/", "./", "..", "a/b", "0"].map { Array($0.utf8) },

@@ -37,7 +37,13 @@ def test_the_channel_moves_last_although_the_publisher_a_machine_and_the_server_
     machines = fleet.add("a", "b", "c")
     fleet.held_release(2, "two").process.kill()
     command("version", "keep", 1, "--keyspace=site")
-    command("publish", write_tree(tmp_path / "other", {"file": b"other"}), "site:staging", "--delete-anyway")
+    command(
+        "publish",
+        write_tree(tmp_path / "other", {"file": b"other"}),
+        "site:staging",
+        "--delete-anyway",
+        "--allow=no-index",
+    )
     command("deploy", "site", tmp_path / "volume", "--once")
     assert (stable(), fleet.live("volume"), len(fleet.starts())) == (1, "one", 2)
     assert "stable: rolling out v2, batch 2 of 3" in command("status", "site").stdout

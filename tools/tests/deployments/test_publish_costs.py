@@ -123,7 +123,7 @@ def test_a_writer_that_returns_during_the_upload_stops_the_version(fleet, tmp_pa
     log = fleet.site / "log"
     log.write_text("first line\n")
     library = shim(tmp_path, ROOT / "tools/tests/shims/returning_writer.c")
-    done = command("publish", fleet.site, "site", *flags, code=1, LD_PRELOAD=library, WRITER_FILE=log)
+    done = command("publish", fleet.site, "site", *flags, code=5, LD_PRELOAD=library, WRITER_FILE=log)
     assert "still writing log" in done.stderr and log.stat().st_size > len("first line\n")
     assert len(ask("version", "log")["versions"]) == 1
     assert "published site v2" in command("publish", fleet.site, "site", *flags).stdout

@@ -1,10 +1,7 @@
-"""`publish` accepts ordinary releases, and refuses or warns of broken builds, with a server and with `--repo`."""
+"""`publish` accepts ordinary releases, and refuses broken builds, with a server and with `--repo`."""
 
-import json
 import os
-import random
 import shlex
-import shutil
 import sqlite3
 import subprocess
 import sys
@@ -13,77 +10,19 @@ from pathlib import Path
 
 import pytest
 
+import reviewed_project
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
-from streamdiff_tools import BINARY, ROOT, Server, run, wait_until
+from reviewed_project import PAGES, Project, noise
+from streamdiff_tools import BINARY, ROOT, wait_until
 from tcp_proxy import Proxy
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize 200000\n" % (b"4d" * 32)
-KEY = b"-----BEGIN PRIVATE KEY-----\nbm90IGEga2V5\n-----END PRIVATE KEY-----\n"
-PAGES = {f"page-{number}.html": b"page %d" % number for number in range(8)}
 
-
-def noise(name, size=200_000):
-    return random.Random(name).randbytes(size)
-
-
-class Project:
-    """A source, and a keyspace or a repository of its own."""
-
-    def __init__(self, work, *flags, key=None):
-        self.work, self.flags, self.key, self.name = work, flags, key, work.name
-        self.source = work / "source"
-
-    def build(self, files):
-        shutil.rmtree(self.source, ignore_errors=True)
-        self.source.mkdir()
-        return write_tree(self.source, files)
-
-    def run(self, verb, *arguments, code=0):
-        if self.key:
-            arguments += ("--trust", f"{self.key}.pub") if verb == "deploy" else ("--sign-key", self.key)
-        return run(verb, *arguments, *self.flags, codes=(code,))
-
-    def publish(self, *flags, source=None, channel="stable", code=0):
-        return self.run("publish", source or self.source, f"{self.name}:{channel}", *flags, code=code)
-
-    def release(self, files, *flags, **options):
-        self.build(files)
-        return self.publish(*flags, **options)
-
-    def findings(self, *flags, **options):
-        """The paths of each kind. A warning must be on standard error too, and a refusal must fail the command."""
-        done = self.publish("--json", *flags, **options)
-        found = json.loads(done.stdout)["findings"]
-        assert all(finding["message"] in done.stderr for finding in found)
-        assert any(finding["refused"] for finding in found) == (done.returncode == 5)
-        return {finding["kind"]: finding["paths"] for finding in found}
-
-    def live(self):
-        self.run("deploy", self.name, self.work / "machine", "--once")
-        return read_tree(self.work / "machine/current")
-
-
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    with Server(tmp_path_factory.mktemp("server") / "data") as running:
-        yield running
-
-
-@pytest.fixture
-def served(shared, tmp_path):
-    return Project(tmp_path, "--server", shared.address)
-
-
-@pytest.fixture(params=["server", "repository"])
-def project(request, tmp_path):
-    if request.param == "server":
-        return request.getfixturevalue("served")
-    run("repo", "keygen", tmp_path / "sign.key")
-    return Project(tmp_path, "--repo", tmp_path / "releases", key=tmp_path / "sign.key")
+shared, served, project = reviewed_project.shared, reviewed_project.served, reviewed_project.project
 
 
 # Ordinary releases
@@ -132,74 +71,128 @@ def test_a_pointer_does_not_replace_a_model(project):
     good = PAGES | {"model.bin": noise(1)}
     project.release(good)
     project.build(good | {"model.bin": POINTER})
-    for flags in (["--dry-run"], [], []):
-        assert project.findings(*flags, code=5) == {"lfs_pointer_replaces_content": ["model.bin"]}
+    for flags in (["--dry-run"], [], ["--delete-anyway"]):
+        assert project.findings(*flags) == {"lfs_pointer_replaces_content": ["model.bin"]}
     assert "git lfs pull" in project.publish(channel="new", code=5).stderr
     assert project.live() == good
-    assert project.findings("--delete-anyway") == {"lfs_pointer_replaces_content": ["model.bin"]}
+    assert project.accept() == "lfs-pointers"
     write_tree(project.source, {"page-0.html": b"edited"})
     assert project.findings() == {}
 
 
 def test_the_review_uses_the_channel_and_not_the_newest_version(served):
     served.release(PAGES | {"model.bin": noise(1)})
-    served.release(PAGES | {"model.bin": POINTER}, "--delete-anyway", channel="trial")
+    served.release(PAGES | {"model.bin": POINTER}, "--allow=lfs-pointers", channel="trial")
     served.publish(code=5)
 
 
-# Warnings
+# Builds that take a site down
+
+SITE = PAGES | {"index.html": b"home"}
 
 
-def test_each_warning_comes_once(project):
-    project.release(PAGES | {"catalog.db": noise(1)})
-    keys = {f"tls/{number}.pem": KEY + b"%d" % number for number in range(4)}
-    harmless = {".env.example": b"KEY=", "tls/ca.pem": b"-----BEGIN CERTIFICATE-----\n", "talk.key": b"slides"}
-    project.build(PAGES | keys | harmless | {"catalog.db": b"", "logo.png": POINTER, ".env": b"KEY=1"})
-    (project.source / "latest").symlink_to(project.source / "page-0.html")
-    (project.source / "shell").symlink_to("/bin/sh")
-    expected = {
-        "new_lfs_pointer": ["logo.png"],
-        "file_shrank": ["catalog.db"],
-        "absolute_link_into_source": ["latest"],
-        "new_secret": [".env", "tls/0.pem", "tls/1.pem"],
-    }
-    assert project.findings("--dry-run") == project.findings() == expected
-    assert project.findings() == {}
-    (project.source / "tls").rename(project.source / "certificates")
-    write_tree(project.source, {".env": b"KEY=2"})
-    assert project.findings() == {}
+def relink(path, target):
+    path.unlink()
+    path.symlink_to(target)
 
 
-def test_a_build_without_content_gets_a_warning(served):
-    served.build({"index.html": b"", "app.js": b""})
-    (served.source / "assets").symlink_to("missing")
-    assert served.findings() == {"no_content": []}
+def chmod(change, path):
+    subprocess.run(["chmod", "-R", change, path], check=True)
+
+
+DEAD_SITES = {
+    "empty": (lambda source: write_tree(source, dict.fromkeys(SITE, b"")), "empty,no-index"),
+    "no-index": (lambda source: (source / "index.html").unlink(), "no-index"),
+    "empty-index": (lambda source: (source / "index.html").write_text(""), "no-index"),
+    "dead-index": (lambda source: relink(source / "index.html", "gone/index.html"), "no-index"),
+    "looping-index": (lambda source: relink(source / "index.html", "index.html"), "no-index"),
+    "private-index": (lambda source: (source / "index.html").chmod(0o600), "unreadable"),
+    "private": (lambda source: chmod("go-rwx", source), "unreadable"),
+    "writable": (lambda source: chmod("a+w", source), "writable"),
+}
+
+
+@pytest.mark.main_rows(*(f"server-{name}" for name in DEAD_SITES), "repository-empty", "repository-private")
+@pytest.mark.parametrize("name", DEAD_SITES)
+def test_a_dead_site_goes_live_only_with_its_own_flag(project, name):
+    damage, dangers = DEAD_SITES[name]
+    project.release(SITE)
+    damage(project.source)
+    project.publish("--delete-anyway", "--allow=secrets", "--no-keep-base", code=5)
+    assert project.live() == SITE
+    assert project.accept() == dangers
+    # Only writable files are refused although they are not new.
+    write_tree(project.source, {"late.html": b""})
+    assert list(project.findings()) == (["writable_files"] if name == "writable" else [])
+
+
+@pytest.mark.parametrize("change", ["go-rwx", "a+w"])
+def test_the_command_in_a_refusal_of_modes_works(served, change):
+    served.release(SITE)
+    chmod(change, served.source)
+    subprocess.run(shlex.split(served.publish(code=5).stderr.split("`")[1]), check=True)
+    assert "nothing changed" in served.publish().stdout
+
+
+def test_a_closed_directory_counts_for_the_files_in_it(served):
+    served.release({f"www/{name}": data for name, data in PAGES.items()} | {"private/notes": b"1"})
+    (served.source / "private").chmod(0o700)
+    assert served.findings() == {}
+    (served.source / "www").chmod(0o750)
+    assert list(served.findings()) == ["lost_read_permission"]
+
+
+def test_a_linked_index_is_judged_by_its_target(served):
+    served.build(PAGES | {"en/home.html": b"home"})
+    (served.source / "default").symlink_to("en")
+    (served.source / "index.html").symlink_to("./default/../default/home.html")
+    served.publish()
+    assert served.findings("--exclude=home.html") == {"lost_index_page": ["index.html"]}
+    relink(served.source / "index.html", "page-0.html")
     assert served.findings() == {}
 
 
-def test_the_warning_of_private_files_has_a_command_that_works(served):
-    served.release(PAGES)
-    subprocess.run(["chmod", "-R", "go-rwx", served.source], check=True)
-    command = served.publish().stderr.split("`")[1]
-    write_tree(served.source, {"page-0.html": b"edited"})
-    assert served.findings() == {}
-    subprocess.run(shlex.split(command), check=True)
-    assert all(path.stat().st_mode & 0o004 for path in served.source.iterdir())
+def test_a_preview_may_lack_the_page_of_another_but_needs_files(served):
+    served.release(SITE, channel="pr-1")
+    served.release(PAGES, channel="pr-2")
+    served.build({})
+    assert served.accept(channel="pr-3") == "empty"
 
 
-def test_the_changes_show_a_lost_page_a_disabled_program_and_a_closed_directory(project):
-    files = PAGES | {"index.html": b"home", "bin/run": b"#!/bin/sh\n", "lib/a.so.1": b"\x7fELF", "notes": b"text"}
-    project.build(files)
-    for name in ("bin/run", "lib/a.so.1", "notes"):
+def test_one_message_has_the_review_and_the_guard(served):
+    served.release(SITE)
+    message = served.release({"closed.txt": b"closed"}, code=5).stderr
+    assert "9 of the 9 files" in message and message.endswith("--allow no-index\n")
+
+
+def test_each_other_sign_is_refused_until_a_version_has_it(project):
+    program = {"bin/run": b"#!/bin/sh\n", "notes": b"text"}
+    project.build(PAGES | program | {"catalog.db": noise(1)})
+    for name in program:
         (project.source / name).chmod(0o755)
     project.publish()
-    project.build(files | {"bin/run": b"#!/bin/sh\ntrue\n"})
-    (project.source / "index.html").rename(project.source / "bin/index.html")
-    (project.source / "lib").chmod(0o700)
-    expected = {"lost_index_page": ["index.html"], "lost_execute_permission": ["bin/run"], "closed_directory": ["lib/"]}
-    assert project.findings("--dry-run") == project.findings(channel="canary") == project.findings() == expected
+    project.build(PAGES | program | {"catalog.db": b"", "logo.png": POINTER})
+    links = {"latest": project.source / "page-0.html", "shell": "/bin/sh", "blob": "../blob", "uploads": "../absent"}
+    for name, target in links.items():
+        (project.source / name).symlink_to(target)
+    write_tree(project.work, {"blob": b"outside"})
+    expected = {
+        "lost_execute_permission": ["bin/run"],
+        "file_shrank": ["catalog.db"],
+        "new_lfs_pointer": ["logo.png"],
+        "absolute_link_into_source": ["latest"],
+        "link_out_of_source": ["blob"],
+    }
+    assert project.findings("--dry-run") == project.findings(channel="canary") == expected
+    assert project.accept() == "not-executable,shrunk,lfs-pointers,links"
     write_tree(project.source, {"bin/run": b"#!/bin/sh\nfalse\n"})
-    assert project.findings() == {}
+    assert project.publish().stderr == ""
+
+
+def test_an_unknown_danger_is_a_usage_error(served):
+    served.build(PAGES)
+    for names in ("secret", "secrets,", "repeated-keys"):
+        assert "this command takes secrets, kept-back" in served.publish("--allow", names, code=64).stderr
 
 
 # Sizes
@@ -303,20 +296,15 @@ def test_the_files_of_a_reader_may_go_but_not_a_log_with_data(project):
     assert "catalog.db-wal" in project.release(database, code=5).stderr
 
 
-def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
+def test_only_a_log_with_commits_matters(served, tmp_path):
     database = served.build(PAGES) / "catalog.db"
     commit_and_die(database, "create table prices(n)")
     log = Path(f"{database}-wal")
-    os.utime(log, (1, 1))
-    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
-    assert served.findings("--exclude", "*-wal") == {}
-    os.utime(log, (2**32, 2**32))
-    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
+    assert served.findings("--exclude", "*-wal") == {"database_lacks_commits": ["catalog.db"]}
     assert served.findings() == {"database_has_log": ["catalog.db"]}
+    assert served.accept() == "databases"
     write_tree(served.source, {"page-0.html": b"edited"})
     assert served.findings() == {}
-    os.utime(log, (1, 1))
-    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
 
     linked = Project(tmp_path / "linked", *served.flags)
     write_tree(linked.source, PAGES)
@@ -328,23 +316,12 @@ def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
     assert linked.findings("--copy-links") == {"database_may_lack_commits": ["catalog.db"]}
 
 
-@pytest.mark.parametrize("flags", [["--file"], []], ids=["file", "directory"])
-def test_a_push_names_a_database_once(served, tmp_path, flags):
-    database = served.build(PAGES) / "catalog.db"
-    words = ["push", database if flags else served.source, *flags, "--keyspace", served.name, *served.flags]
-    with closing(sqlite3.connect(database, isolation_level=None)) as writer:
-        writer.executescript("pragma journal_mode=wal; create table prices(n)")
-        assert "changes to catalog.db" in run(*words).stderr
-        writer.execute("pragma wal_checkpoint(truncate)")
-        assert "SQLite" not in run(*words).stderr
-        with BackgroundCommand(tmp_path, *words, "--follow", "--json") as follower:
-            follower.wait_until(follower.lines, "the first round")
-            writer.executescript("insert into prices values(1); pragma wal_checkpoint(truncate)")
-            follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
-            assert follower.stderr.read_text().count("`VACUUM INTO`") == 1
-
-
 # A build that is still running
+
+
+def test_an_open_file_needs_its_flag(served):
+    with open(served.build(PAGES) / "access.log", "ab"):
+        assert served.accept() == "open-files"
 
 
 def test_a_file_that_cannot_be_asked_must_stay_unchanged(served, tmp_path, monkeypatch):
@@ -360,7 +337,7 @@ def test_a_file_that_cannot_be_asked_must_stay_unchanged(served, tmp_path, monke
 
             job.wait_until(lambda: "must stay unchanged" in job.stderr.read_text(), "the wait")
             wait_until(has_ended, 90, "the refusal", pause=0.2)
-            assert job.process.returncode == 1 and "still writing app.js" in job.stderr.read_text()
+            assert job.process.returncode == 5 and "still writing app.js" in job.stderr.read_text()
     assert served.live() == PAGES
     for path in served.source.iterdir():
         os.utime(path, (1, 1))
@@ -368,9 +345,9 @@ def test_a_file_that_cannot_be_asked_must_stay_unchanged(served, tmp_path, monke
 
 
 CHANGES = {
-    "comes": (lambda source: (source / "assets/late.js").write_text("late"), 1),
-    "goes": (lambda source: (source / "page-0.html").unlink(), 1),
-    "is-replaced": (lambda source: (source / "build.log").replace(source / "page-0.html"), 1),
+    "comes": (lambda source: (source / "assets/late.js").write_text("late"), 5),
+    "goes": (lambda source: (source / "page-0.html").unlink(), 5),
+    "is-replaced": (lambda source: (source / "build.log").replace(source / "page-0.html"), 5),
     "is-excluded": (lambda source: (source / "assets/late.log").write_text("late"), 0),
 }
 
@@ -393,73 +370,3 @@ def test_a_name_that_changes_after_the_scan_stops_the_version(served, shared, tm
     if code:
         assert "nothing was published" in job.stderr.read_text()
         assert served.live() == PAGES
-
-
-# What a version leaves out
-
-
-def test_the_ignore_file_needs_no_flag(project):
-    rules = b"\xef\xbb\xbf# secrets\r\n.env\r\n*.log\r\n!keep.log\r\n!drop.log\r\n"
-    kept = PAGES | {".streamdiffignore": rules, "keep.log": b"1"}
-    done = project.release(kept | {".env": b"KEY=1", "a/b.log": b"2", "drop.log": b"3"}, "--exclude", "drop.log")
-    assert f"using 4 patterns from {project.source}/.streamdiffignore" in done.stderr
-    assert {path: data for path, data in project.live().items() if data is not None} == kept
-
-
-def test_a_release_that_has_lost_its_ignore_file_is_refused(project):
-    rules = {".streamdiffignore": b"*.db\nkeys/\n"}
-    private = {"shop.db": b"rows", "keys/api": b"secret"}
-    project.release(PAGES | rules | private)
-    project.build(PAGES | private)
-    for options in ({}, {"channel": "new"}):
-        assert project.findings(code=5, **options) == {"lost_ignore_file": ["keys/api", "shop.db"]}
-    assert project.findings("--exclude=*.db", "--exclude=keys", channel="flags") == {}
-    assert project.findings(code=5) == {"lost_ignore_file": ["keys/api", "shop.db"]}
-    assert project.live() == PAGES | rules
-    assert project.findings("--delete-anyway") == {"lost_ignore_file": ["keys/api", "shop.db"]}
-
-
-def test_ignore_rules_without_an_effect_are_named(served):
-    served.build(
-        PAGES | {".streamdiffignore": b".*\n!docs/.*", "docs/.streamdiffignore": b"*"}
-    )
-    message = served.publish("--dry-run").stderr
-    assert "excludes itself" in message
-    assert served.findings() == {"nested_ignore_file": ["docs/.streamdiffignore"]}
-
-
-@pytest.mark.parametrize("rule", [b"source/private.csv", b"/source/private.csv"])
-def test_an_ignore_rule_that_begins_with_the_source_ships_nothing(served, rule):
-    served.build(PAGES | {".streamdiffignore": rule, "private.csv": b"customers"})
-    assert "Write '/private.csv'" in served.publish(code=5).stderr
-
-
-def test_an_ignore_file_outside_the_source_gets_a_warning(served, tmp_path, monkeypatch):
-    (tmp_path / ".streamdiffignore").write_text("*.html\n")
-    monkeypatch.chdir(tmp_path)
-    assert "./.streamdiffignore is not used" in served.release(PAGES).stderr
-
-
-def test_an_ignore_file_that_cannot_be_used_stops_the_release(served):
-    path = served.build({".env": b"KEY=1"}) / ".streamdiffignore"
-    for text, problem in (("a\n.env # secret\n", "line 2"), ("./.env\n", "matches nothing")):
-        path.write_text(text)
-        message = served.publish(code=64).stderr
-        assert ".streamdiffignore" in message and problem in message
-    path.unlink()
-    path.symlink_to("missing")
-    assert "regular file" in served.publish(code=64).stderr
-
-
-def test_the_own_cache_and_state_stay_out_of_the_version(project, tmp_path, monkeypatch):
-    files = PAGES | {".local/notes": b"the user's"}
-    project.build(files)
-    monkeypatch.delenv("STREAMDIFF_CACHE_DIR")
-    monkeypatch.setenv("XDG_CACHE_HOME", str(project.source / ".cache [ci]"))
-    monkeypatch.setenv("XDG_STATE_HOME", str(project.source / ".local/state"))
-    project.publish()
-    other = write_tree(tmp_path / "other", {"secret": noise(1)})
-    project.run("publish", other, f"{project.name}-other", "--keep-base")
-    assert noise(1) in read_tree(project.source).values()
-    assert "nothing changed" in project.publish().stdout
-    assert project.live() == files

@@ -73,7 +73,7 @@ def test_a_reader_of_a_shipped_log_has_edited_nothing(machine):
     with contextlib.closing(sqlite3.connect(path)) as writer:
         writer.executescript("update t set `1` = 7")
         files |= {f"{NAME}{end}": Path(f"{path}{end}").read_bytes() for end in ("-wal", "-shm")}
-    machine.deploy(files)
+    machine.deploy(files, "--allow=databases")
     assert connect(machine, "ro")[1] == 7
     machine.restart()
     assert not machine.result(1)["switched"]
@@ -100,8 +100,8 @@ def test_a_log_with_commits_holds_the_machine(machine):
     machine.deploy(version(machine, 1))
     connect(machine, "rw")[0].execute("insert into t values ('only copy')")
     machine.publish(version(machine, 2))
-    machine.says(f"Give --shared for an application's files, such as {NAME}")
-    assert f"such as {NAME}-" not in machine.pull.stderr.read_text()
+    machine.says(f"no version has its SQLite database {NAME}. ")
+    assert f"{NAME}-" not in machine.pull.stderr.read_text()
     assert (machine.current / f"{NAME}-wal").stat().st_size
 
 

@@ -202,7 +202,7 @@ def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, serve
 @pytest.mark.parametrize("flags", [[], ["--atomic"]], ids=["plain", "atomic"])
 def test_a_file_that_was_read_before_its_writer_had_written_is_read_again(held, source, server, flags):
     with (source / "a/nothing").open("wb") as writer, held(source, *flags) as push:
-        push.command.wait_until(lambda: drafted_bytes(server) > 4_000_000, "the files after the empty one")
+        push.command.wait_until(lambda: push.has_scanned("large-0"), "the file after the empty one")
         writer.write(b"the new content")
         writer.close()
         assert push.finish() == 0, push.errors
@@ -226,27 +226,29 @@ def test_an_update_sends_the_rest_of_a_file_that_was_half_written(held, source, 
     assert_complete(source, server)
 
 
-def test_a_push_warns_of_a_file_that_stays_open(source, server):
-    with (source / "a.log").open("ab"):
-        assert "still writing a.log, so" in run("push", source, server=server).stderr
-    assert_complete(source, server)
+def test_a_file_that_stays_open_is_not_sent_beside_the_scan(source, server):
+    with (source / "large-3").open("ab"):
+        assert "large-3: is open for writing" in run("push", source, server=server, codes=(2,)).stderr
+    assert "large-3" not in run("ls", server=server).stdout and not is_marked(server)
+    assert run("verify", source, "--exclude=large-3", server=server).stderr == ""
     assert run("push", source, server=server).stderr == ""
+    assert_complete(source, server)
 
 
-def test_a_warning_does_not_hide_a_writer_that_begins_later(tmp_path, server):
+def test_a_writer_that_begins_during_the_upload_replaces_nothing(tmp_path, server):
     source = tmp_path / "update"
     source.mkdir()
-    with (source / "a.log").open("ab"):
-        run("push", source, server=server)
-        (source / "a.log").write_text("a line")
-        (source / "large").write_bytes(random.Random(4).randbytes(24 << 20))
-        (source / "z").write_bytes(random.Random(5).randbytes(100_000))
-        with held_command(tmp_path, "push", source, server=server, after=100_000) as (push, hold):
-            assert "still writing a.log, so" in push.stderr.read_text()
-            with (source / "z").open("wb"):
-                hold.resume()
-                assert push.process.wait(90) == 0, push.stderr.read_text()
-            assert "still writing z and 1 more, so" in push.stderr.read_text()
+    (source / "z").write_text("whole")
+    run("push", source, server=server)
+    (source / "large").write_bytes(random.Random(4).randbytes(24 << 20))
+    (source / "z").write_bytes(random.Random(5).randbytes(100_000))
+    with held_command(tmp_path, "push", source, server=server, after=100_000) as (push, hold):
+        with (source / "z").open("wb"):
+            hold.resume()
+            assert push.process.wait(90) == 2, push.stderr.read_text()
+        assert "z: is open for writing" in push.stderr.read_text()
+    assert run("get", "z", server=server).stdout == "whole"
+    run("verify", source, "--exclude=z", server=server)
 
 
 def test_a_cut_connection_is_continued_by_comparison(held, source, server):

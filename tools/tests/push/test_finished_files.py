@@ -34,7 +34,8 @@ def test_a_file_is_published_only_after_its_writer_has_closed_it(server, tmp_pat
 
 
 def test_an_ordinary_follower_does_not_wait_for_an_open_log(server, tmp_path):
-    source = write_tree(tmp_path / "source", {"page": b"1"})
+    source = write_tree(tmp_path / "source", {"page": b"1", "log": b""})
+    run("push", source, server=server)
     with open(source / "log", "wb", buffering=0) as log, following(tmp_path, source, server) as push:
         push.wait_until(push.lines, "the first round")
         log.write(b"line")

@@ -35,8 +35,11 @@ def test_records_return_byte_for_byte(server, tmp_path):
     assert dest.read_bytes() == LINES
     assert run_json("pull", dest, "--values", server=server)["mode"] == "equal"
 
-    done = run("push", "-", "--key", "id", stdin=LINES.decode() + '{"id":"1"}', server=server)
-    assert "1 of 5 records are replaced" in done.stderr
+    repeated = LINES.decode() + '{"id":"1"}'
+    said = run("push", "-", "--key", "id", stdin=repeated, server=server, codes=(5,)).stderr
+    assert "1 of the 5" in said and "--allow repeated-keys" in said
+    run("verify", dest, "--key", "id", server=server)
+    run("push", "-", "--key", "id", "--allow", "repeated-keys", stdin=repeated, server=server)
     assert run("verify", dest, "--key", "id", server=server, codes=(3,)).stdout == "differs  1\n"
     assert run_json("pull", dest, "--values", server=server)["entries_changed"] == 1
     assert dest.read_bytes() == LINES.replace(RECORDS["1"], b'{"id":"1"}')

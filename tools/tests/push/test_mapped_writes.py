@@ -39,6 +39,7 @@ class Volume:
         """Runs a transfer, and returns the files that it opened."""
         trace = ["strace", "-f", "--seccomp-bpf", "-e", "trace=openat", "-o", self.work / "opens"]
         arguments = [command, self.path, "--server", self.server.address]
+        arguments += ["--allow=open-files"] if command == "push" else []
         subprocess.run([*self.prefix, *trace, BINARY, *arguments], check=True, capture_output=True)
         return set(re.findall(r'"(\w+\.dat)"', (self.work / "opens").read_text()))
 
@@ -75,6 +76,7 @@ def test_writes_are_pushed_while_the_file_is_open_and_after_it_is_closed(volume,
         mapped[:1] = b"1"
         wait_until_cacheable()
         volume.opened_by("push")
+        assert volume.opened_by("pull") == {"weights.dat"}  # a push caches no open file
         assert volume.opened_by("pull") == set()
         volume.write_unnoticed(mapped, b"2")
         is_tmpfs = request.node.callspec.params["volume"] == "tmpfs"
@@ -122,7 +124,7 @@ def test_a_follower_pushes_a_mapped_file_when_it_is_closed(volume, server):
         mapped = writer.enter_context(mapping(volume.weights))
         mapped[:1] = b"1"
         wait_until_cacheable()
-        arguments = ["push", volume.path, "--follow", "--json"]
+        arguments = ["push", volume.path, "--follow", "--json", "--allow=open-files"]
         with BackgroundCommand(volume.work, *arguments, server=server, prefix=volume.prefix) as follower:
             follower.wait_until(follower.lines, "the first round")
             volume.write_unnoticed(mapped, b"2")

@@ -27,12 +27,25 @@ def test_a_short_input_keeps_the_other_keys_and_lists_them(server, flags):
         done = run("push", "-", *flags, *dry_run, "--json", stdin=short, server=server, codes=(2,))
         result = json.loads(done.stdout)
         assert (result["entries_kept"], result["kept"], result["entries_deleted"]) == (1, [{"key": "e"}], 0)
+        assert result["entries_total"] == 5
         assert "--delete" in done.stderr and "\n  e\n" in done.stderr
     assert content(server) == dict.fromkeys("abcd", "new") | {"e": "old"}
 
     assert run("push", "-", "--no-delete", stdin=short, server=server).stderr == ""
     run("push", "-", "--delete", stdin=short, server=server)
     assert content(server) == dict.fromkeys("abcd", "new")
+
+
+@pytest.mark.parametrize("flag", ["--force", "--key", "--repo"])
+def test_no_other_flag_lets_a_short_input_delete(server, tmp_path, flag):
+    place = ["--repo", tmp_path / "repo"] if flag == "--repo" else ["--server", server.address]
+    flags = {"--force": ["--force"], "--key": ["--key=key"], "--repo": []}[flag]
+    if flag == "--repo":
+        run("repo", "init", tmp_path / "repo")
+    run("push", "-", *place, *flags, stdin=lines("abcde", "old"))
+    assert "\n  e\n" in run("push", "-", *place, *flags, stdin=lines("abcd", "new"), codes=(2,)).stderr
+    pulled = run("pull", "-", *place).stdout
+    assert (pulled.count("new"), pulled.count("old")) == (4, 1)
 
 
 def test_an_empty_input_deletes_nothing_even_with_the_flag(server):

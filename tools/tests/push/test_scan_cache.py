@@ -63,9 +63,9 @@ def test_a_second_write_to_a_mapped_page_is_pushed(source, server):
     with open(source / "one.dat", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[:] = b"first!"
         wait_until_cacheable()
-        run("push", source, server=server)
+        run("push", source, "--allow=open-files", server=server)
         mapped[:] = b"second"
-        run("push", source, server=server)
+        run("push", source, "--allow=open-files", server=server)
     assert run("get", "one.dat", server=server).stdout == "second"
 
 

@@ -69,10 +69,10 @@ def test_a_useless_base_is_reported_and_replaced_by_a_download(repo, tmp_path, b
 
 def test_a_base_that_differs_from_its_scan_is_replaced_by_a_download(repo, tmp_path, small_disk):
     old = write_tree(small_disk(4) / "old", release(1))
+    wait_until_cacheable()
+    push(repo, old)
     with open(old / "model", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
-        mapped[:1] = mapped[:1]
-        wait_until_cacheable()
-        push(repo, old)
+        assert mapped[:1] != b"x"  # the read maps the page, so the write causes no fault
         stamp = (old / "model").stat().st_ctime_ns
         mapped[:1] = b"x"
         if (old / "model").stat().st_ctime_ns != stamp:

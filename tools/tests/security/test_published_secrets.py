@@ -74,10 +74,11 @@ def test_the_key_of_the_ca_is_refused_and_its_certificate_is_not(host, source):
     key = host.setup / "ca.key"
     (source / "ca.crt").write_bytes((host.setup / "ca.crt").read_bytes())
     (source / "other.pem").write_bytes(openssl("ecparam", "-genkey", "-name", "prime256v1"))
-    host.operate("publish", source, "keys")
+    host.operate("publish", source, "keys", "--allow=secrets")
     for content in (key.read_bytes(), openssl("ec", "-in", key), openssl("pkey", "-in", key, "-outform", "DER")):
         (source / "notes").write_bytes(bytes(40_000) + content)
-        assert "notes contains the private key of the CA" in host.operate("publish", source, "keys", code=5).stderr
+        said = host.operate("publish", source, "keys", "--allow=secrets", code=5).stderr
+        assert "notes contains the private key of the CA" in said
 
 
 def test_an_upload_beside_the_scan_stops_before_a_key_that_spans_two_reads(host, source):
@@ -98,6 +99,17 @@ def test_an_upload_beside_the_scan_stops_before_a_key_that_spans_two_reads(host,
     (source / "b").unlink()
     host.operate("publish", source, "large")
     host.operate("verify", source, "--keyspace", "large")
+
+
+def test_a_push_refuses_copies_of_its_own_token_and_keys_but_no_other_secret(host, source):
+    push = ("push", source, "--keyspace=backup")
+    (source / "other.pem").write_bytes(openssl("ecparam", "-genkey", "-name", "prime256v1"))
+    (source / "machine.token").write_text(host.invite("backup")["token"])
+    assert host.operate(*push).stderr == ""
+    (source / ".env").write_text(f"STREAMDIFF_TOKEN={host.operator}")
+    (source / "old.key").write_bytes((host.setup / "ca.key").read_bytes())
+    assert host.operate(*push, code=5).stderr.endswith("--exclude '/.env' --exclude '/old.key'\n")
+    host.operate(*push, "--allow=credentials")
 
 
 def test_deploy_warns_of_a_token_that_can_write(host, source, tmp_path):

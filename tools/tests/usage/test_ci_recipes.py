@@ -92,6 +92,7 @@ class GitHub(Service):
 class GitLab(Service):
     def run(self, job):
         self.begin()
+        self.shell("chmod -R a+w public")  # as GitLab checks files out
         jobs = yaml.safe_load(RECIPES[2].replace("$CI_PROJECT_DIR", str(self.project)))
         base, definition = jobs[jobs[job]["extends"]], jobs[job]
         known = {"CI_MERGE_REQUEST_IID": "7", "CI_COMMIT_SHORT_SHA": "1a2b3c4d", "CI_COMMIT_TITLE": SUBJECT}

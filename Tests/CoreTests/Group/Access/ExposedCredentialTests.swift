@@ -44,14 +44,15 @@ struct ExposedCredentialTests {
     }
   }
 
-  @Test("a warning names the file, and quotes its pattern for a shell")
-  func warning() {
+  @Test("a refusal names the files, and quotes their patterns for a shell")
+  func refusal() {
     let key = ExposedCredential(path: Array("bob's/[a]*.key".utf8), kind: .besideAuthority("ca.crt"))
-    #expect(key.warning(canBeExcluded: true).hasPrefix("warning: bob's/[a]*.key is a private key beside"))
-    #expect(key.warning(canBeExcluded: true).hasSuffix(#"--exclude '/bob'\''s/\[a\]\*.key'"#))
-    let single = ExposedCredential(path: Array("k".utf8), kind: .own("--sign-key"))
-    #expect(
-      single.warning(canBeExcluded: false)
-        == "warning: k is the file of --sign-key, and the push gives it to every reader of the keyspace")
+    let own = ExposedCredential(path: Array("k".utf8), kind: .own("--sign-key"))
+    let both = ExposedCredential.refusal(of: [key, own], canBeExcluded: true, isRelease: true)
+    #expect(both.hasPrefix("bob's/[a]*.key is a private key beside") && !both.contains("--allow"))
+    #expect(both.hasSuffix(#"--exclude '/bob'\''s/\[a\]\*.key' --exclude '/k'"#))
+    let single = ExposedCredential.refusal(of: [own], canBeExcluded: false, isRelease: false)
+    #expect(single.hasPrefix("k is the file of --sign-key") && single.contains(Danger.credentials.flag))
+    #expect(!single.contains("--exclude"))
   }
 }

@@ -3,77 +3,117 @@ import Testing
 
 @Suite struct ReleaseReviewTests {
   private typealias Kind = ReleaseFinding.Kind
-  private static let path = pathBytes("file")
+  private static let path: [UInt8] = Array("file".utf8)
 
-  private static func change(from before: UInt64?, to after: UInt64, isSame: Bool = false)
-    -> ReleaseReview.Change
-  {
-    ReleaseReview.Change(
-      before: before.map { .init(size: $0, mode: 0o644) }, after: .init(size: after, mode: 0o644),
-      hasSameContent: isSame)
+  private static func file(from before: UInt64, to after: UInt64) -> FormerFacts.File {
+    var file = FormerFacts.File(size: before)
+    file.newSize = after
+    return file
   }
 
   private static func findings(
-    _ changes: [[UInt8]: ReleaseReview.Change] = [:], isUnchanged: Bool = false, allowsLoss: Bool = false,
+    _ files: [[UInt8]: FormerFacts.File] = [:], isUnchanged: Bool = false, allowing allowed: Set<Danger> = [],
     _ fill: (inout SourceFacts) -> Void = { _ in }
   ) -> [ReleaseFinding] {
     var facts = SourceFacts(source: "my build")
     fill(&facts)
-    var former = VersionLog.Version(number: 1, root: numberedRoot(1))
-    former.bytes = 1_000_000
-    former.created = 100
-    let root = numberedRoot(isUnchanged ? 1 : 2)
-    return ReleaseReview(of: facts, root: root, after: former, changes: changes, allowsLoss: allowsLoss)
-      .findings
+    var version = VersionLog.Version(number: 1, root: numberedRoot(1))
+    version.bytes = 1_500_000
+    var former = FormerFacts(of: version)
+    former.files = files
+    former.indexPage = .present
+    return ReleaseReview(of: facts, root: numberedRoot(isUnchanged ? 1 : 2), after: former).findings(
+      allowing: allowed)
   }
 
-  @Test(
-    "a pointer is refused only in place of a file that cannot have been a pointer",
-    arguments: [
-      (nil, .newPointer), (0, .newPointer), (131, .newPointer), (50, .pointerReplacesContent),
-      (900_000, .pointerReplacesContent),
-    ] as [(UInt64?, ReleaseFinding.Kind)])
-  func pointers(before: UInt64?, kind: ReleaseFinding.Kind) {
-    let path = Array(Self.path)
-    let changes = [path: Self.change(from: before, to: 131)]
-    let found = Self.findings(changes) { $0.pointers = [path] }
-    #expect(found.map(\.kind) == [kind])
-    #expect(found.first?.isRefused == (kind == .pointerReplacesContent))
-    #expect(Self.findings(changes, allowsLoss: true) { $0.pointers = [path] }.first?.isRefused == false)
+  /// Gives a source one fault of each danger that needs nothing of the former version's files.
+  private static func breakEverything(_ facts: inout SourceFacts) {
+    facts.secrets = [path]
+    facts.keptBack.paths = [path]
+    facts.misplacedRules = [.init(file: "docs/.streamdiffignore", paths: [path])]
+    facts.indexPage = .missing
+    facts.pointers = [path]
+    facts.inwardLinks = [path]
+    facts.openFiles = [path]
+    facts.databases = [.init(path: path, flaw: .lacksCommits)]
+    facts.modes.add(path, mode: 0o666, isDirectory: false)
   }
 
-  @Test("for an unchanged source, only the refusal of a database repeats")
+  @Test("each override accepts only its own danger", arguments: Danger.ofRelease)
+  func overrides(danger: Danger) {
+    let all = Self.findings([:], Self.breakEverything).map(\.kind.danger)
+    #expect(all.count == 9)
+    let rest = Self.findings(allowing: [danger], Self.breakEverything).map(\.kind.danger)
+    #expect(rest == all.filter { $0 != danger })
+  }
+
+  @Test("an unchanged source is refused only for its databases and its writable files")
   func unchanged() {
-    let path = Array(Self.path)
-    let found = Self.findings(isUnchanged: true) {
-      ($0.pointers, $0.secrets, $0.inwardLinks, $0.isHollow) = ([path], [path], [path], true)
-      $0.databases = [true, false].map {
-        .init(path: path, lacksCommits: true, isLogExcluded: $0, logTime: 99)
-      }
-    }
-    #expect(found.map(\.kind) == [Kind.databaseLacksCommits])
+    let found = Self.findings(isUnchanged: true, Self.breakEverything)
+    #expect(found.map(\.kind) == [Kind.databaseLacksCommits, .writableFiles])
+  }
+
+  @Test("a refusal lists each line once, unless the ignore file has no room for them")
+  func refusal() {
+    let found = Self.findings { ($0.secrets, $0.keptBack.paths) = ([Self.path], [Self.path]) }
+    let facts = SourceFacts(source: "site/")
+    let text = ReleaseFinding.refusal(of: found, in: facts, room: 1)
+    #expect(text.split(separator: "\n").filter { $0.hasPrefix("!") } == ["!/file"])
+    #expect(text.contains("site/.streamdiffignore") && text.hasSuffix("--allow secrets,kept-back"))
+    #expect(!ReleaseFinding.refusal(of: found, in: facts, room: 0).contains("!/file"))
   }
 
   @Test(
-    "only a file that held most bytes and shrinks to a hundredth is reported",
-    arguments: [(600_000, 6000, true), (600_000, 6001, false), (500_000, 0, false)]
-      as [(UInt64, UInt64, Bool)])
-  func shrinking(before: UInt64, after: UInt64, isReported: Bool) {
-    let found = Self.findings([Array(Self.path): Self.change(from: before, to: after)])
-    #expect(found.map(\.kind) == (isReported ? [Kind.shrunkFile] : []))
+    "a pointer passes only in place of a file that may have been a pointer",
+    arguments: [
+      (nil, .newPointer), (0, .newPointer), (131, nil), (50, .pointerReplacesContent),
+      (1_200_000, .pointerReplacesContent),
+    ] as [(UInt64?, ReleaseFinding.Kind?)])
+  func pointers(before: UInt64?, kind: ReleaseFinding.Kind?) {
+    let files = before.map { [Self.path: Self.file(from: $0, to: 131)] } ?? [:]
+    #expect(Self.findings(files) { $0.pointers = [Self.path] }.map(\.kind) == (kind.map { [$0] } ?? []))
+  }
+
+  @Test(
+    "the file with most bytes must not become empty, nor shrink from a megabyte to a hundredth",
+    arguments: [
+      (1_000_000, 10_000, true), (1_000_000, 10_001, false), (900_000, 1, false), (900_000, 0, true),
+      (750_000, 0, false),
+    ] as [(UInt64, UInt64, Bool)])
+  func shrinking(before: UInt64, after: UInt64, isRefused: Bool) {
+    let found = Self.findings([Self.path: Self.file(from: before, to: after)])
+    #expect(found.map(\.kind) == (isRefused ? [Kind.shrunkFile] : []))
+  }
+
+  @Test("empty files are refused only if one of them had content", arguments: [0, 10] as [UInt64])
+  func emptiness(before: UInt64) {
+    let found = Self.findings([Self.path: Self.file(from: before, to: 0)]) { $0.isHollow = true }
+    #expect(found.map(\.kind) == (before > 0 ? [Kind.noContent] : []))
   }
 
   @Test("a sample shows whether most files have become private", arguments: [(1000, true), (400, false)])
-  func permissions(formerlyReadable: Int, isReported: Bool) {
+  func permissions(formerlyReadable: Int, isRefused: Bool) {
     let paths = (0..<1000).map { Array("file\($0)".utf8) }
-    var changes: [[UInt8]: ReleaseReview.Change] = [:]
+    var files: [[UInt8]: FormerFacts.File] = [:]
     for (number, path) in paths.enumerated() {
-      let before = ReleaseReview.File(size: 1, mode: number < formerlyReadable ? 0o644 : 0o600)
-      changes[path] = .init(before: before, after: .init(size: 1, mode: 0o600), hasSameContent: true)
+      files[path] = Self.file(from: 1, to: 1)
+      files[path]?.isPrivate = number >= formerlyReadable
     }
-    let found = Self.findings(changes) { ($0.files, $0.privateFiles) = (1000, paths) }
-    #expect(found.map(\.kind) == (isReported ? [Kind.lostReadPermission] : []))
+    let found = Self.findings(files) { facts in
+      for path in paths { facts.modes.add(path, mode: 0o600, isDirectory: false) }
+    }
+    #expect(found.map(\.kind) == (isRefused ? [Kind.lostReadPermission] : []))
     #expect(found.allSatisfy { $0.paths.count == 3 && $0.message.contains("chmod -R a+rX 'my build'") })
+  }
+
+  @Test("half of the files may be writable for everybody, but no more", arguments: [2, 3])
+  func writable(count: Int) {
+    let found = Self.findings { facts in
+      for number in 0..<4 {
+        facts.modes.add(Array("\(number)".utf8), mode: number < count ? 0o666 : 0o664, isDirectory: false)
+      }
+    }
+    #expect(found.map(\.kind) == (count > 2 ? [Kind.writableFiles] : []))
   }
 
   @Test("a pointer has either line ending, and a text about pointers is none")

@@ -7,7 +7,7 @@ import StreamDiffService
 import Testing
 
 /// A project holds `certs`, with the client's key and the key of its CA.
-@Suite struct CredentialWarningTests {
+@Suite struct CredentialRefusalTests {
   enum Route: CaseIterable, Sendable {
     case plain, atomic, archive, rememberedArchive, dryRun, base, early, linkedSource
   }
@@ -47,13 +47,28 @@ import Testing
     }
   }
 
-  @Test("a push warns once of each key before it sends anything, and then sends it")
+  /// The paths that a refusal names.
+  private static func paths(in message: String) -> [String] {
+    guard let end = message.firstRange(of: ", and every reader") else { return [] }
+    return message[..<end.lowerBound].split(separator: ", ").map { String($0.prefix { $0 != " " }) }
+  }
+
+  private func refused(
+    _ path: String, to keyspace: KeyspaceName = .default, _ options: PushOptions, by client: StreamDiffClient
+  ) async -> [String] {
+    do { _ = try await client.push(path, to: keyspace, options: options) } catch {
+      #expect(error.kind == .refused)
+      return Self.paths(in: error.detail)
+    }
+    return []
+  }
+
+  @Test("a push refuses all its keys before it sends anything, unless the caller allows them")
   func routes() async throws {
     try await withClient { client in
       for route in Route.allCases {
-        let log = WarningLog()
         var options = self.options
-        options.onChange = { _ in log.noteChange() }
+        options.onChange = { _ in Issue.record("\(route) has sent a change") }
         (options.isAtomic, options.isDryRun) = (route == .atomic, route == .dryRun)
         if route == .archive { options.format = .archive }
         if route == .base { options.base = source }
@@ -65,8 +80,10 @@ import Testing
         }
         let keyspace = try #require(KeyspaceName(route == .rememberedArchive ? "archive" : "\(route)"))
         let path = route == .linkedSource ? scratch.sub("linked") : source
-        let result = try await client.push(.path(path), to: keyspace, options: options, observer: log)
-        #expect(result.isComplete && log.paths == Self.both && !log.isLate, "\(route)")
+        #expect(await refused(path, to: keyspace, options, by: client) == Self.both, "\(route)")
+        options.onChange = nil
+        options.allowed = [.credentials]
+        #expect(try await client.push(path, to: keyspace, options: options).isComplete, "\(route)")
         unlink(source + "/large")
       }
       _ = try await client.pull(try #require(KeyspaceName("plain")), to: scratch.sub("copy"))
@@ -74,37 +91,38 @@ import Testing
     }
   }
 
-  @Test("a push warns of exactly the keys that it sends, under any name")
+  @Test("a push refuses exactly the keys that it would send, under any name")
   func selection() async throws {
     try await withClient { client in
-      func warned(_ path: String, _ change: (inout PushOptions) -> Void = { _ in }) async throws -> [String] {
-        let log = WarningLog()
+      func named(_ path: String, _ change: (inout PushOptions) -> Void = { _ in }) async -> [String] {
         var options = self.options
         options.isDryRun = true
         change(&options)
-        _ = try await client.push(.path(source + path), to: .default, options: options, observer: log)
-        return log.paths
+        return await refused(source + path, options, by: client)
       }
-      let excluded = try await warned("") { $0.exclude = ["/certs/me"] }
+      let excluded = await named("") { $0.exclude = ["/certs/me"] }
       #expect(excluded == ["certs/ca.key"])
-      let outside = try await warned("/site")
+      let outside = await named("/site")
       #expect(outside.isEmpty)
-      let single = try await warned("/site/link") { $0.format = .file }
+      let single = await named("/site/link") { $0.format = .file }
       #expect(single == ["link"])
-      // The client's own key is refused instead.
-      let copied = try await warned("") { $0.copiesLinks = true }
+      // The client's own key counts as unreadable instead.
+      let copied = await named("") { $0.copiesLinks = true }
       #expect(copied == ["certs/ca.key", "site/link"])
       try #require(link(source + "/certs/me", source + "/site/hard") == 0)
-      let hard = try await warned("/site")
+      let hard = await named("/site")
       #expect(hard == ["hard"])
     }
   }
 
-  @Test("a follower warns once of each key, also of one that is issued later", .timeLimit(.minutes(2)))
+  @Test("a follower sends nothing while its source has a key that was issued later", .timeLimit(.minutes(2)))
   func follower() async throws {
     try await withClient { client in
-      let log = WarningLog()
-      let follower = PushFollower(options: options, settleTime: .zero, observer: log)
+      var options = self.options
+      options.exclude = Self.both
+      let warnings = AsyncCondition<[String]>([])
+      let follower = PushFollower(
+        options: options, settleTime: .zero, observer: WarningLog(warnings: warnings))
       let rounds = AsyncCondition(0)
       let task = Task { [source] in
         try await follower.run { options, purpose, observer in
@@ -115,49 +133,43 @@ import Testing
         }
       }
       defer { task.cancel() }
-      let edits: [TreeFixture.Tree] = [
-        ["page": .file([1], mode: 0o644)], ["certs/me": .file([2], mode: 0o600)], ["certs/new.key": Self.key],
-      ]
-      var seen = 0
-      for edit in edits {
-        seen = try await rounds.waitUnlessCancelled { [seen] count -> Int? in count > seen ? count : nil }
-        try TreeFixture.write(edit, at: source)
-      }
-      try await log.wait(for: "certs/new.key")
+      _ = try await rounds.waitUnlessCancelled { count -> Bool? in count > 0 ? true : nil }
+      try TreeFixture.write(["new.key": Self.key], at: scratch.path)
+      try #require(rename(scratch.sub("new.key"), source + "/certs/new.key") == 0)
+      let refusal = try await warnings.waitUnlessCancelled { $0.first { !Self.paths(in: $0).isEmpty } }
+      #expect(Self.paths(in: refusal) == ["certs/new.key"] && rounds.withLock { $0 } == 1)
+      unlink(source + "/certs/new.key")
+      try TreeFixture.write(["page": .file([1], mode: 0o644)], at: source)
+      _ = try await rounds.waitUnlessCancelled { count -> Bool? in count > 1 ? true : nil }
       task.cancel()
       _ = await task.result
-      #expect(log.paths == Self.both + ["certs/new.key"])
+    }
+  }
+
+  @Test("a release throws for a new secret although it may delete anything, until the caller allows that")
+  func release() async throws {
+    try await withClient { client in
+      let channel = client.channel(of: .default)
+      var site = ReleaseSource(source + "/site")
+      site.cache = ScanCache(directory: nil)
+      var options = ReleaseOptions()
+      options.deletesAnyway = true
+      options.allowed = [.links]
+      let failure = await expectFailure(ClientFailure.self) { [site, options] in
+        try await channel.publish(site, options: options)
+      }
+      #expect(failure?.kind == .refused && failure?.detail.contains("\n!/example.key\n") == true)
+      options.allowed.insert(.secrets)
+      let result = try await channel.publish(site, options: options)
+      #expect(result.version == 1)
     }
   }
 }
 
-/// Records the paths that the warnings about credentials name.
-private final class WarningLog: TransferObserver {
-  private struct State {
-    var paths: [String] = []
-    var hasSent = false
-    var isLate = false
-  }
+private struct WarningLog: TransferObserver {
+  let warnings: AsyncCondition<[String]>
 
-  private let state = AsyncCondition(State())
-
-  var paths: [String] { state.withLock { $0.paths } }
-  /// Whether a warning came after the first change was sent.
-  var isLate: Bool { state.withLock { $0.isLate } }
-
-  func noteChange() { state.update { $0.hasSent = true } }
-
-  func wait(for path: String) async throws {
-    _ = try await state.waitUnlessCancelled { state -> Bool? in state.paths.contains(path) ? true : nil }
-  }
-
-  func warn(_ message: String) {
-    guard message.contains("every reader") else { return }
-    state.update { state in
-      state.paths.append(String(message.split(separator: " ")[1]))
-      if state.hasSent { state.isLate = true }
-    }
-  }
+  func warn(_ message: String) { warnings.update { $0.append(message) } }
 
   func output(_ bytes: [UInt8]) { Issue.record("unexpected output") }
 

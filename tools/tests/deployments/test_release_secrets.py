@@ -1,0 +1,171 @@
+"""`publish` ships no secret, and nothing that the channel's version kept back, with a server and with `--repo`."""
+
+import pytest
+
+import reviewed_project
+from file_trees import read_tree
+from local_files import wait_until_cacheable, write_tree
+from reviewed_project import PAGES, noise
+from streamdiff_tools import status
+
+KEY = b"-----BEGIN PRIVATE KEY-----\nbm90IGEga2V5\n-----END PRIVATE KEY-----\n"
+SECRETS = {
+    ".aws/credentials": b"[default]\n",
+    ".env.production": b"KEY=1",
+    ".npmrc": b"//registry.example.com/:_authToken=1\n",
+    "docs/notes #1 [old].txt": KEY + b"1",
+    "tls/server.pem": b"Bag Attributes\n" + KEY,
+}
+HARMLESS = {
+    ".env.example": b"KEY=",
+    "app/.npmrc": b"//registry.example.com/:_authToken=${NPM_TOKEN}\n",
+    "tls/ca.pem": b"-----BEGIN CERTIFICATE-----\n",
+    "talk.key": b"slides",
+    "parser.py": b'HEADER = """\n' + KEY + b'"""\n',
+}
+
+shared, served, project = reviewed_project.shared, reviewed_project.served, reviewed_project.project
+
+
+def paste(project):
+    """Adds the lines of a refusal to the ignore file, publishes, and returns them."""
+    lines = [line for line in project.publish(code=5).stderr.splitlines() if line.startswith("!")]
+    with open(project.source / ".streamdiffignore", "a") as file:
+        print(*lines, sep="\n", file=file)
+    project.publish()
+    return lines
+
+
+# Secrets
+
+
+@pytest.mark.quick
+def test_one_refusal_has_a_line_for_each_secret(project):
+    project.release(PAGES | HARMLESS)
+    write_tree(project.source, SECRETS)
+    for flags in (["--dry-run"], ["--delete-anyway", "--allow=kept-back"]):
+        assert project.findings(*flags) == {"new_secret": sorted(SECRETS)[:3]}
+    assert project.live() == PAGES | HARMLESS
+    assert len(paste(project)) == len(SECRETS)
+    assert project.live().items() >= SECRETS.items()
+    write_tree(project.source, {"app/.env.production": b"KEY=2"})
+    assert project.findings() == {"new_secret": ["app/.env.production"]}
+
+
+def test_a_secret_that_the_channel_ships_may_change_and_move(project):
+    project.release(PAGES | HARMLESS | SECRETS, "--allow=secrets")
+    (project.source / "docs").rename(project.source / "manual")
+    write_tree(project.source, {".env.production": b"KEY=2", ".npmrc": b"_auth = 2\n"})
+    assert project.findings() == {}
+    write_tree(project.source, {"app/.npmrc": SECRETS[".npmrc"], "tls/ca.pem": KEY})
+    assert project.findings() == {"new_secret": ["app/.npmrc", "tls/ca.pem"]}
+
+
+def test_neither_the_scan_cache_nor_a_broad_exception_hides_a_secret(served):
+    served.build({"www/notes": KEY, "www/page": b"1", ".streamdiffignore": b"/*\n!/www\n!/www/**\n"})
+    wait_until_cacheable()
+    served.run("push", served.source, "--keyspace", f"{served.name}-backup", "--allow=ignored")
+    for _ in range(2):
+        assert served.findings() == {"new_secret": ["www/notes"]}
+    assert served.accept(source=served.source / "www/notes") == "secrets"
+
+
+def test_a_shipped_secret_costs_an_update_one_question_and_no_comparison(served, shared):
+    def calls(files, *flags):
+        served.release(PAGES | files, "--allow=secrets", *flags)
+        write_tree(served.source, {"page-0.html": b"edited"})
+        before = status(shared)["counters"]["requests"]
+        served.publish("--no-wait", *flags)
+        return status(shared)["counters"]["requests"] - before
+
+    plain = calls({"a": b"1"}, "--no-keep-base")
+    assert calls({"a": b"2", ".env": b"KEY=1"}, "--no-keep-base") == plain + 1
+
+
+# What a version leaves out
+
+
+def test_the_ignore_file_needs_no_flag(project):
+    rules = b"\xef\xbb\xbf# secrets\r\n.env\r\n*.log\r\n!keep.log\r\n!drop.log\r\n"
+    kept = PAGES | {".streamdiffignore": rules, "keep.log": b"1"}
+    done = project.release(kept | {".env": b"KEY=1", "a/b.log": b"2", "drop.log": b"3"}, "--exclude", "drop.log")
+    assert f"using 4 patterns from {project.source}/.streamdiffignore" in done.stderr
+    assert {path: data for path, data in project.live().items() if data is not None} == kept
+
+
+RULES = b"*.db\nkeys/\n"
+PRIVATE = {"shop.db": b"rows", "keys/api": b"1", "keys/mail": b"2"}
+KEPT_BACK = {"kept_back": ["keys/api", "keys/mail", "shop.db"]}
+
+
+@pytest.mark.main_rows(
+    "server-lost", "server-emptied", "server-linked", "server-hidden", "server-flag", "repository-flag"
+)
+@pytest.mark.parametrize("rules", ["lost", "emptied", "linked", "hidden", "flag"])
+def test_what_a_version_kept_back_stays_back(project, rules):
+    path = project.build(PAGES | PRIVATE) / ".streamdiffignore"
+    if rules == "linked":
+        path.symlink_to(write_tree(project.work, {"rules": RULES}) / "rules")
+    elif rules != "flag":
+        path.write_bytes(RULES + b".*\n" * (rules == "hidden"))
+    project.publish(*(["--exclude=*.db", "--exclude=keys/"] if rules == "flag" else []))
+    project.build(PAGES | PRIVATE | ({path.name: b""} if rules == "emptied" else {}))
+    assert project.findings("--delete-anyway", "--allow=secrets") == project.findings(channel="new") == KEPT_BACK
+    assert project.findings("--exclude=*.db", "--exclude=/keys", "--dry-run") == {}
+    assert paste(project) == ["!/keys/", "!/shop.db"]
+    assert project.live().items() >= PRIVATE.items()
+
+
+def test_a_version_without_a_record_is_judged_by_its_ignore_file(served):
+    served.build(PAGES | {".streamdiffignore": RULES, "shipped.db": b"1"})
+    served.run("push", served.source, "--keyspace", served.name, "--atomic", "--tag=stable", "--allow=ignored")
+    write_tree(served.source, PRIVATE | {".streamdiffignore": b""})
+    assert served.findings() == KEPT_BACK
+    assert served.accept() == "kept-back"
+
+
+def test_no_pattern_keeps_the_lift_of_a_hold_from_the_machines(served):
+    served.release(PAGES | {".streamdiffignore": b".*\n"})
+    served.release(PAGES | {".streamdiffignore": b".*\n", ".streamdiffholds": b"# none yet\n"})
+    assert served.live().keys() - PAGES.keys() == {".streamdiffholds"}
+
+
+def test_rules_in_the_wrong_place_keep_their_files_back(served, monkeypatch):
+    monkeypatch.chdir(served.work)
+    write_tree(served.work, {".streamdiffignore": b"source/draft.txt\n"})
+    served.release(PAGES | {"docs/.streamdiffignore": b"*.csv\n", "table.csv": b"1"})
+    for path in ("docs/customers.csv", "draft.txt"):
+        write_tree(served.source, {path: b"private"})
+        assert served.findings() == {"nested_ignore_file": [path]}
+        assert served.accept() == "ignored"
+
+
+@pytest.mark.parametrize("rule", [b"source/private.csv", b"/source/private.csv"])
+def test_an_ignore_rule_that_begins_with_the_source_ships_nothing(served, rule):
+    served.build(PAGES | {".streamdiffignore": rule, "private.csv": b"customers"})
+    assert "Write '/private.csv'" in served.publish(code=5).stderr
+
+
+def test_an_ignore_file_that_cannot_be_used_stops_the_release(served):
+    path = served.build({".env": b"KEY=1"}) / ".streamdiffignore"
+    for text, problem in (("a\n.env # secret\n", "line 2"), ("./.env\n", "matches nothing")):
+        path.write_text(text)
+        message = served.publish(code=64).stderr
+        assert ".streamdiffignore" in message and problem in message
+    path.unlink()
+    path.symlink_to("missing")
+    assert "regular file" in served.publish(code=64).stderr
+
+
+def test_the_own_cache_and_state_stay_out_of_the_version(project, tmp_path, monkeypatch):
+    files = PAGES | {".local/notes": b"the user's"}
+    project.build(files)
+    monkeypatch.delenv("STREAMDIFF_CACHE_DIR")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(project.source / ".cache [ci]"))
+    monkeypatch.setenv("XDG_STATE_HOME", str(project.source / ".local/state"))
+    project.publish()
+    other = write_tree(tmp_path / "other", {"secret": noise(1)})
+    project.run("publish", other, f"{project.name}-other", "--keep-base")
+    assert noise(1) in read_tree(project.source).values()
+    assert "nothing changed" in project.publish().stdout
+    assert project.live() == files
