@@ -38,8 +38,13 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   private final class Context: Sendable {
     let statusReason: StatusReason?
     let advice: (problem: String, remedy: Remedy)?
+    let partialResult: (any Sendable)?
 
-    init(_ statusReason: StatusReason?, advice: (problem: String, remedy: Remedy)? = nil) {
+    init(
+      _ statusReason: StatusReason?, advice: (problem: String, remedy: Remedy)? = nil,
+      partialResult: (any Sendable)? = nil
+    ) {
+      self.partialResult = partialResult
       self.statusReason = statusReason
       self.advice = advice
     }
@@ -82,6 +87,14 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     self.init(status: GRPCStatus(missing: keyspace))
     cause = .missing
   }
+
+  /// The failure of a call that has done a part of its work.
+  init(failed detail: String, after partialResult: some Sendable) {
+    self.init(.failed, detail)
+    context = Context(nil, partialResult: partialResult)
+  }
+
+  var partialResult: (any Sendable)? { context?.partialResult }
 
   var statusReason: StatusReason? { context?.statusReason }
 

@@ -9,7 +9,8 @@ public struct ReleaseResult: Sendable {
   /// `false` if the channel had this content already, another job has given it a newer version, or its batches have halted.
   /// A rollback moves the channel before its batches.
   public let hasMoved: Bool
-  /// Whether all connected machines run the version, and at least the expected number. Also true without a wait.
+  /// Whether all connected machines run the version, and at least the expected number. Also true without a wait. It is
+  /// `false` only in `ClientFailure.release`.
   public let isComplete: Bool
   public let runningMachines: Int
   /// The names of the machines that have failed, fallen silent or timed out.
@@ -38,6 +39,11 @@ public struct ReleaseResult: Sendable {
   }
 }
 
+extension ClientFailure {
+  /// What a release has done, if it has failed because its machines do not run the version; otherwise `nil`.
+  public var release: ReleaseResult? { partialResult as? ReleaseResult }
+}
+
 extension ReleaseMachine.Stage {
   /// Why the stage has halted, provided that `isHalted` is true.
   package var haltReason: String { rollout?.haltReason ?? "\(version.name) was dropped" }
@@ -56,15 +62,15 @@ extension RolloutGate {
 
 /// One channel of a keyspace. Its methods do what the commands of the same names do, and wait for the machines.
 ///
-/// A machine's failure gives a result that is not complete, unless it is a canary. A method throws only before the channel has
-/// moved, or if it cannot watch its batches to their end. The group then goes on with them.
+/// A method throws if the release is not complete, as when a machine fails. `ClientFailure.release` then says whether the
+/// channel has moved, and where a rollback leads. If it cannot watch its batches to their end, the group goes on with them.
 public struct ReleaseChannel: Sendable {
   fileprivate let client: StreamDiffClient
   fileprivate let target: ChannelReference
 
   /// Publishes a version, and moves the channel to it.
   /// - Parameter canaries: a channel whose machines must run the version first.
-  /// - Throws: the errors of `push`; `.failed` if the canaries do not run the version; `.refused` with the reason `.conflict`
+  /// - Throws: the errors of `push`; `.failed` if machines or canaries do not run the version; `.refused` with the reason `.conflict`
   ///   if another client has rolled the channel back meanwhile.
   public func publish(
     _ source: ReleaseSource, via canaries: VersionTag? = nil, options: ReleaseOptions = ReleaseOptions(),
@@ -124,7 +130,9 @@ public struct ReleaseChannel: Sendable {
     }
     if let failure = record.failure { throw failure }
     guard let step = record.target else { preconditionFailure("a release has ended without its channel") }
-    return ReleaseResult(step, of: record)
+    let result = ReleaseResult(step, of: record)
+    guard result.isComplete else { throw ClientFailure(failed: step.shortfall, after: result) }
+    return result
   }
 }
 
@@ -136,6 +144,15 @@ extension StreamDiffClient {
 }
 
 extension ReleaseRecord.Step {
+  /// Why the release is not complete.
+  fileprivate var shortfall: String {
+    if stage.isHalted { return printable(stage.haltReason.utf8) }
+    let running = outcome.map { "; machines that run it: \($0.gate.running)" } ?? ""
+    let cause =
+      outcome?.gate.unsuccessful.isEmpty == false || waitFailure != nil ? machineWarnings.first : nil
+    return "\(stage.channel) names \(stage.version.name), but \(cause ?? "too few machines run it")\(running)"
+  }
+
   fileprivate var machineWarnings: [String] {
     if let waitFailure {
       return ["the state of the machines on \(stage.channel) is unknown: \(waitFailure.detail)"]

@@ -23,23 +23,30 @@ struct FollowerInstaller {
     installed = try InstalledService(at: dest, for: "--service")
   }
 
-  /// The flags that the service gets: the given ones, or else the saved ones. Neither has those for the connection.
-  /// - Parameter fault: says why `deploy` would refuse saved flags, which an administrator or a newer release may have written.
+  /// The flags that the service gets: the saved ones and the given ones. Neither has those for the connection.
+  /// - Parameter fault: says why `deploy` would refuse these flags. An administrator or a newer release may have saved some.
   func options(given: [String], fault: ([String]) -> String?) throws(ClientFailure) -> [String] {
     func refusal(_ reason: String) -> ClientFailure {
       ClientFailure(
         .refused,
         "cannot keep the flags in \(installed.unitPath): \(printable(reason.utf8)); nothing was changed. "
-          + "Give all flags that the service needs, or --reset for none")
+          + "Add --reset, and give all flags that the service needs")
     }
+    guard let unit = installed.unit, !resets else { return given }
+    let saved: ServiceCommand
     let kept: [ServiceCommand.Flag]
-    do {
-      kept = try ServiceCommand.keptFlags(of: installed.unit, for: target, given: given, resets: resets)
+    do throws(UnitFile.Fault) {
+      saved = try ServiceCommand(of: unit)
+      kept = try saved.options(keptBeside: given)
     } catch {
       throw refusal("its ExecStart \(error.rawValue)")
     }
     guard !kept.isEmpty else { return given }
-    let words = kept.flatMap(\.words)
+    guard saved.target.keyspace == target.keyspace else {
+      let flags = kept.map(\.description).joined(separator: " ")
+      throw refusal("\(flags) was meant for \(saved.target.keyspace), not for \(target.keyspace)")
+    }
+    let words = kept.flatMap(\.words) + given
     if let reason = fault(words) { throw refusal(reason) }
     return words
   }
@@ -96,6 +103,7 @@ struct FollowerInstaller {
       ]
     let unit = SystemdUnit.deployment(
       service, user: user.name, program: try await user.program(), arguments: arguments)
+    try checkSettings(replacedBy: UnitFile(Array(unit.utf8)))
     try await prepareDestination(for: user, from: owner)
     let report = try await save(Array(unit.utf8), token, for: user)
     let start = ContinuousClock.now
@@ -103,6 +111,17 @@ struct FollowerInstaller {
     try InstalledService.delete(service.restartMarker)
     await show(
       report, restart: report.restarts ? start : nil, isReachable: isReachable, on: connection, repository)
+  }
+
+  /// Refuses to drop what an administrator has added to the unit.
+  private func checkSettings(replacedBy unit: UnitFile) throws {
+    let dropped = try ServiceChange(from: installed.unit, to: unit).droppedSettings
+    guard !resets, !dropped.isEmpty else { return }
+    throw ClientFailure(
+      .refused,
+      "\(installed.unitPath) would lose \(dropped.map { "\($0)" }.joined(separator: ", ")); nothing was changed. "
+        + "Move your own settings from that file to `systemctl edit \(service.unit)`, "
+        + "or add --reset, which drops them and the saved flags")
   }
 
   private func save(_ unit: [UInt8], _ token: LoadedToken?, for user: SystemUser) async throws
@@ -122,7 +141,6 @@ struct FollowerInstaller {
     if report.restarts { try CredentialFile.replace(service.restartMarker, [], access: .init(mode: 0o644)) }
     try token?.save(to: service.tokenPath, owner: user)
     if token != nil { try await require(user, toRead: service.tokenPath) }
-    if !resets { report.warnOfLosses() }
     try CredentialFile.replace(installed.unitPath, unit, access: .init(mode: 0o644))
     return report
   }

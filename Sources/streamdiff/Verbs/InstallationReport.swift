@@ -15,19 +15,6 @@ struct InstallationReport {
 
   private var service: DeploymentService { installed.service }
 
-  /// Call it before replacing the unit, so that an interrupted command has also named what is lost.
-  func warnOfLosses() {
-    if !change.dropped.isEmpty {
-      Output.complain("warning: this command replaces all flags of the service, which loses these:")
-      Output.note("  \(change.dropped.map(\.description).joined(separator: " "))\n")
-      Output.complain("to get them back, add them to this command and run it again")
-    }
-    for setting in change.droppedSettings {
-      Output.complain(
-        "warning: the unit loses \(setting); put your own settings in `systemctl edit \(service.unit)`")
-    }
-  }
-
   var summary: String {
     var lines = [changesUnit ? "wrote \(installed.unitPath)" : "\(installed.unitPath) is unchanged"]
     lines += change.lines.map { "  \($0)" }

@@ -116,7 +116,7 @@ def test_a_failed_first_round_is_reported_with_exit_code_0(service):
     assert "no server answers" in service.deploy("--service --server 127.0.0.1:1")
 
 
-def test_each_change_is_printed_and_lost_flags_can_be_pasted(service):
+def test_each_change_is_printed_and_a_new_flag_keeps_the_others(service):
     flags = ["--check=--server", "--exec", "echo \"$A\" 'b' 5% \\\n\x1b[2J", "--exclude", "*.env"]
     first = service.install(f"{shlex.join(flags)} --zone east < old.token", "site:alpha")
     assert first["previous_channel"] is None
@@ -125,9 +125,10 @@ def test_each_change_is_printed_and_lost_flags_can_be_pasted(service):
     assert "changed the channel from alpha to beta" in said and "removed --zone east" in said
     assert "warning" not in said and "\x1b" not in said and "no version yet" in said
 
-    said = service.deploy("--service --shared db", "site:beta")
-    lost = said.split("which loses these:\n")[1].splitlines()[0]
-    assert service.install(f"--shared db {lost}", "site:beta")["added_flags"] == flags
+    result = service.install("--shared db --exclude '*.log' --exec-timeout 1m", "site:beta")
+    assert result["removed_flags"] == [] and result["kept_flags"][: len(flags)] == flags
+    assert result["added_flags"] == ["--exec-timeout", "1m", "--shared", "db", "--exclude", "*.log"]
+    assert service.install("--exec true", "site:beta")["removed_flags"] == flags[1:3]
 
     said = service.deploy("--service --reset", "site:beta")
     assert "removed --shared db" in said and "warning" not in said and "--exec" not in service.unit.read_text()
@@ -135,9 +136,12 @@ def test_each_change_is_printed_and_lost_flags_can_be_pasted(service):
 
 def test_another_keyspace_does_not_inherit_flags(service):
     service.install("--exec true < old.token", "site:none")
-    said = service.deploy("--service < operator.token", "shop")
+    before = service.unit.read_text()
+    assert "--exec true was meant for site" in service.deploy("--service < operator.token", "shop", code=5)
+    assert service.unit.read_text() == before
+    said = service.deploy("--service --reset < operator.token", "shop")
     assert "can write to the server" in said
-    assert "changed the keyspace from site to shop" in said and "loses these:\n  --exec true\n" in said
+    assert "changed the keyspace from site to shop" in said and "removed --exec true" in said
 
 
 def test_no_edit_of_the_unit_is_lost_silently(service):
@@ -152,11 +156,13 @@ def test_no_edit_of_the_unit_is_lost_silently(service):
 
     service.edit("--keep 3", "\\\n  --exclude='a b'")
     service.edit("Type=exec", "Type=exec\nNice=5")
+    assert "would lose Nice=5" in service.deploy("--service", code=5) and "Nice=5" in service.unit.read_text()
+    service.edit("\nNice=5", "")
     drop_in = Path(f"{service.unit}.d/override.conf")
     drop_in.parent.mkdir()
     drop_in.write_text("[Service]\nExecStart=\nExecStart=/bin/true\n")
     said = service.deploy("--service")
-    assert "kept    --exclude 'a b'" in said and "the unit loses Nice=5" in said
+    assert "kept    --exclude 'a b'" in said
     assert "override.conf sets ExecStart" in said and "now follows" not in said
     assert "override.conf stays" in service.deploy("--remove") and drop_in.exists()
 

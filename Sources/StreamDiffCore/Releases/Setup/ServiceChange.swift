@@ -22,11 +22,6 @@ package struct ServiceChange: Sendable {
   package var added: [ServiceCommand.Flag] { command.flags.filter { !formerFlags.contains($0) } }
   package var removed: [ServiceCommand.Flag] { formerFlags.filter { !command.flags.contains($0) } }
 
-  /// The removed flags that the operator may have forgotten: not those for the connection, nor those with a new value.
-  package var dropped: [ServiceCommand.Flag] {
-    removed.filter { !$0.isForConnection }.filter { $0.isRepeatable || command.value(of: $0.name) == nil }
-  }
-
   /// The removed settings that an administrator has probably written. `User` follows the owner of DEST.
   package var droppedSettings: [UnitFile.Setting] { removedSettings.filter { $0.key != "User" } }
 

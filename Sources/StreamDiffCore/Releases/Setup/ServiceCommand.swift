@@ -61,15 +61,15 @@ package struct ServiceCommand: Hashable, Sendable {
 
   package func value(of name: String) -> String? { flags.last { $0.name == name }?.value }
 
-  /// The flags that `deploy --service` takes over from the former unit.
-  /// - Parameter given: the command's flags, without those for the connection.
-  /// - Throws: if flags might have to be kept, but the unit does not tell them.
-  package static func keptFlags(
-    of former: UnitFile?, for target: ChannelReference, given: [String], resets: Bool
-  ) throws(UnitFile.Fault) -> [Flag] {
-    guard let former, given.isEmpty, !resets else { return [] }
-    let saved = try ServiceCommand(of: former)
-    return saved.target.keyspace == target.keyspace ? saved.options : []
+  /// The saved flags that stay beside the given ones. A given flag replaces one of its name, unless that is repeatable.
+  /// - Parameter given: the words of a command's flags, without those for the connection.
+  package func options(keptBeside given: [String]) throws(UnitFile.Fault) -> [Flag] {
+    var rest = given[...]
+    var added: [Flag] = []
+    while let word = rest.popFirst() { added.append(try Self.flag(word, before: &rest)) }
+    return options.filter { saved in
+      !added.contains { saved.isRepeatable ? $0 == saved : $0.name == saved.name }
+    }
   }
 
   private static func flag(_ word: String, before rest: inout ArraySlice<String>) throws(UnitFile.Fault)

@@ -10,11 +10,8 @@ private func written(_ flags: [String], target: String = "site", user: String = 
 
 private func edited(_ command: String) -> UnitFile { UnitFile(Array("[Service]\nExecStart=\(command)".utf8)) }
 
-private func kept(_ unit: UnitFile?, for target: String = "site", given: [String] = [], resets: Bool = false)
-  throws -> [String]
-{
-  try ServiceCommand.keptFlags(of: unit, for: ChannelReference(target), given: given, resets: resets).flatMap(
-    \.words)
+private func kept(_ unit: UnitFile, given: [String] = []) throws -> [String] {
+  try ServiceCommand(of: unit).options(keptBeside: given).flatMap(\.words)
 }
 
 @Suite struct ServiceCommandTests {
@@ -37,15 +34,14 @@ private func kept(_ unit: UnitFile?, for target: String = "site", given: [String
     }
   }
 
-  @Test func keepsFlagsOnlyForTheSameKeyspaceAndWithoutOthers() throws {
-    let flags = ["--exec", "reload", "--delete-anyway"]
+  @Test func aNewFlagKeepsTheOthers() throws {
+    let (check, exec, shared) = (["--check", "test"], ["--exec=-reload"], ["--shared", "db"])
+    let flags = check + exec + shared + ["--delete-anyway"]
     let unit = written(flags + ["--zone", "a", "--tls", "required", "--tls-ca", "/ca"])
     #expect(try kept(unit) == flags)
-    #expect(try kept(unit, for: "site:canary") == flags)
-    #expect(try kept(unit, for: "shop").isEmpty)
-    #expect(try kept(unit, given: ["--keep", "3"]).isEmpty)
-    #expect(try kept(unit, resets: true).isEmpty)
-    #expect(try kept(nil).isEmpty)
+    #expect(try kept(unit, given: ["--keep", "3", "--shared", "logs"]) == flags)
+    #expect(try kept(unit, given: ["--delete-anyway", "--exec", "restart"]) == check + shared)
+    #expect(try kept(unit, given: flags).isEmpty)
   }
 
   @Test(arguments: [
@@ -71,7 +67,6 @@ private func kept(_ unit: UnitFile?, for target: String = "site", given: [String
   ])
   func neverGuessesFlags(command: String, fault: UnitFile.Fault) throws {
     #expect(throws: fault) { try kept(edited(command)) }
-    #expect(try kept(edited(command), resets: true).isEmpty)
     #expect(
       try ServiceChange(from: edited(command), to: written([])).droppedSettings.first?.key == "ExecStart")
   }
@@ -89,7 +84,6 @@ private func kept(_ unit: UnitFile?, for target: String = "site", given: [String
       "removed User=web", "added   User=shop",
     ]
     #expect(change.lines == expected)
-    #expect(change.dropped.map(\.name) == ["--check", "--shared"])
     #expect(change.droppedSettings.isEmpty)
   }
 }
