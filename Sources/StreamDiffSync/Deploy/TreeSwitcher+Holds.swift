@@ -118,8 +118,9 @@ extension TreeSwitcher {
     }
   }
 
-  /// Refuses a flag that protects nothing by mistake.
+  /// Refuses a flag that protects nothing by mistake, unless the machine returns to earlier content.
   func checkPatterns() async throws {
+    guard !isReturn else { return }
     try await PatternCheck.run(
       Exclusions(local.patterns), reviewing: local.givenPatterns, in: .path(path), isDeployment: true)
     guard let problem = await FileThreads.run({ SharedLinks.mistake(in: local, at: path) }) else { return }

@@ -80,9 +80,8 @@ package struct PatternReview: Sendable {
     }
     let parts = path.split(separator: ",").map { ConfigurationText.trimmed($0) }.filter { !$0.isEmpty }
     if path.contains(",") { found.append((parts, "a comma does not separate paths")) }
-    let uncommented =
-      path.split(separator: "#", maxSplits: 1).first.map { ConfigurationText.trimmed($0) } ?? ""
-    let bare = uncommented.filter { !"\"'".contains($0) }
+    let words = path.split(separator: " ", omittingEmptySubsequences: false).prefix { !$0.hasPrefix("#") }
+    let bare = ConfigurationText.trimmed(words.joined(separator: " ")).filter { !"\"'".contains($0) }
     if bare != path, !bare.isEmpty {
       found.append(([bare], "spaces, quotes and comments are part of the name"))
     }
