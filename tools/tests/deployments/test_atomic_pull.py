@@ -316,12 +316,12 @@ def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
         site.pull("--keep", "1")
         assert read_tree(site.current) == release(2)
         assert read_tree(uploads) == {"photo": b"only copy"}
-        # The tree that stays does not keep later ones.
+        # The mount is set aside, and keeps no later tree.
         site.push(release(3))
         site.pull("--keep", "1")
-        assert len(trees(site.dest)) == 2
+        assert len(trees(site.dest)) == 1 and list(site.dest.glob("set-aside/unversioned/*/d0/photo"))
     finally:
-        (photo,) = (site.dest / "trees").glob("*/d0/photo")
+        (photo,) = site.dest.glob("**/d0/photo")
         subprocess.run(["umount", "--lazy", photo.parent], check=True)
 
 

@@ -215,7 +215,7 @@ def test_going_back_to_a_kept_tree_costs_no_download(machine, pushing):
 @pytest.mark.main_rows("True-single")
 @only("single")
 @pytest.mark.parametrize("hides_time", [True, False])
-def test_a_kept_tree_passes_neither_an_edit_nor_the_guard(machine, hides_time):
+def test_a_return_to_a_kept_tree_takes_no_edit_and_loses_no_upload(machine, hides_time):
     machine.deploy(1)
     edited = machine.current.resolve() / "weights"
     machine.deploy(2)
@@ -223,14 +223,11 @@ def test_a_kept_tree_passes_neither_an_edit_nor_the_guard(machine, hides_time):
     edited.write_bytes(bytes(times.st_size))
     if hides_time:
         os.utime(edited, ns=(times.st_atime_ns, times.st_mtime_ns))
-    uploads = write_tree(machine.current / "uploads", {f"{number}": b"mine" for number in range(20)})
+    uploads = write_tree(machine.current.resolve() / "uploads", {f"{number}": b"mine" for number in range(20)})
     machine.move(1)
     machine.sync()
-    assert machine.pull.process.wait(90) == 5 and len(read_tree(uploads)) == 20
-    shutil.rmtree(uploads)
-    machine.sync()
     machine.result(1)
-    assert read_tree(machine.current) == release(1)
+    assert read_tree(machine.current) == release(1) and len(read_tree(uploads)) == 20
 
 
 @only("follower")

@@ -11,7 +11,7 @@ from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
-from streamdiff_tools import run, run_json
+from streamdiff_tools import run
 
 server = own_keyspace
 
@@ -32,8 +32,12 @@ def make_database(path, size=0):
     return path.read_bytes()
 
 
+def lifted(number, *databases):
+    return release(number) | {".streamdiffholds": "".join(f"leave /{name}\n" for name in databases).encode()}
+
+
 def publish(machine, number):
-    source = write_tree(machine.work / "build", release(number))
+    source = write_tree(machine.work / "build", lifted(number, "orders", "sessions"))
     return run("publish", source, machine.keyspace, server=machine.server)
 
 
@@ -51,11 +55,11 @@ def test_added_and_edited_files_are_set_aside_and_named_from_the_first_switch(ma
 
     warned = publish(machine, 2).stderr
     assert ": lib/0, lib/extra, orders, uploads/. " in warned and ": sessions. Give --shared" in warned
-    machine.deploy(3)
+    machine.deploy(lifted(3, "sessions"))
     assert machine.trees() == [2, 3] and set_aside(machine) == own
     machine.restart()
     machine.result(3)
-    machine.deploy(4)
+    machine.deploy(lifted(4, "sessions"))
     machine.reports("current")
     assert set_aside(machine) == own
     assert ": lib/0, lib/extra, orders, uploads/. " in run("rollout", "status", server=server).stdout
@@ -72,12 +76,12 @@ def test_an_open_database_keeps_its_journal_and_later_writes(machine):
     with contextlib.closing(sqlite3.connect(machine.current / "seed.db", isolation_level=None)) as database:
         database.execute("pragma journal_mode=wal")
         database.execute("insert into t values ('before')")
-        machine.deploy(release(2) | seed)
+        machine.deploy(lifted(2, "seed.db") | seed)
         database.execute("insert into t values ('after')")
         copy = write_tree(machine.work / "copy", set_aside(machine))
     with contextlib.closing(sqlite3.connect(copy / "seed.db")) as database:
         assert database.execute("select * from t").fetchall()[1:] == [("before",), ("after",)]
-    assert read_tree(machine.current) == release(2) | seed
+    assert read_tree(machine.current) == lifted(2, "seed.db") | seed
 
 
 @pytest.mark.parametrize("has_seal", [True, False])
@@ -96,7 +100,7 @@ def test_the_next_deployment_finishes_a_removal_that_was_killed(machine, has_sea
     assert set_aside(machine) == {"upload": b"mine"} | in_doubt and len(os.listdir(first.parent)) == 1
 
 
-def test_files_are_deleted_only_beyond_their_share_or_for_a_version_that_then_fits(machine, small_disk):
+def test_logs_are_deleted_only_beyond_their_share_or_for_a_version_that_then_fits(machine, small_disk):
     disk = small_disk(10)
     machine.dest = disk / "dest"
     machine.flags += ["--keep=1", "--delete-anyway"]
@@ -106,12 +110,12 @@ def test_files_are_deleted_only_beyond_their_share_or_for_a_version_that_then_fi
     for age, (name, size) in enumerate(sizes.items()):
         os.utime(write_tree(machine.current, {name: b"x" * size}) / name, (age, age))
     make_database(machine.current / "audit.log", 2_000_000)
-    machine.deploy(2)
+    machine.deploy(lifted(2, "audit.log"))
     assert set(set_aside(machine)) == {"upload", "new.log", "audit.log"}
-    machine.says("old.log (589.8 kB), because such files may take 10 % of the disk")
+    machine.says("old.log (589.8 kB), because logs and disposable files may take 10 % of the disk")
 
     (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 100_000))
-    machine.publish(release(3, 1_500_000))
+    machine.publish(release(3, 5_000_000))
     machine.says("v3 waits for more disk space")
     assert set(set_aside(machine)) == {"upload", "new.log", "audit.log"}
 
@@ -150,15 +154,12 @@ def test_a_database_that_was_left_behind_returns_to_service(machine):
     assert (machine.current / "shop.db").read_bytes() == b"orders" and not machine.warnings()
 
 
-def test_an_atomic_pull_names_what_it_deletes(tmp_path, server):
+def test_an_atomic_pull_sets_files_aside_too(tmp_path, server):
     with Machine(tmp_path, server, follows=False) as machine:
         machine.deploy(1)
         first = write_tree(machine.current.resolve(), {"line\nbreak": b"mine"})
         machine.deploy(2)
-        machine.says("The pull deletes them with their tree")
+        machine.says("a switch has left files behind")
         machine.deploy(3)
-        machine.says(f"deleting {first}/line\\x0abreak, which no version has")
-        assert not first.exists() and not (machine.dest / "set-aside").exists()
-        machine.wait(
-            lambda: "were deleted" in str(run_json("rollout", "status", server=server)["warnings"]), "the report"
-        )
+        machine.says("such as line\\x0abreak")
+        assert not first.exists() and set_aside(machine) == {"line\nbreak": b"mine"}

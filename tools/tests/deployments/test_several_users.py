@@ -110,17 +110,23 @@ def test_a_directory_does_not_change_its_owner_silently(deploy, tmp_path):
     assert f"uploads/ belongs to user {OTHER}" in said and "--shared" in said
 
 
-@pytest.mark.main_rows("--exclude")
-@pytest.mark.parametrize("flag", ["--disposable", "--exclude"])
-def test_only_the_foreign_file_of_an_old_tree_stays(deploy, tmp_path, flag):
+def test_a_cache_of_another_user_is_set_aside_if_it_cannot_be_removed(deploy, tmp_path):
+    deploy()
+    old = write_tree((tmp_path / "dest/current").resolve(), {"m/foreign": b"data"})
+    give_away(old / "m", old / "m/foreign")
+    assert "set-aside/unversioned" in deploy("--disposable=m/", "--keep=1")
+    assert read_tree(tmp_path / "dest/set-aside/unversioned" / old.name) == {"m/foreign": b"data"}
+
+
+def test_only_the_foreign_file_of_an_old_tree_stays(deploy, tmp_path):
     deploy()
     old = (tmp_path / "dest/current").resolve()
     deploy()
     write_tree(old, {"m/foreign": b"data"})
     give_away(old / "m", old / "m/foreign")
-    assert f"belongs to user {OTHER}" in deploy(f"{flag}=m/", "--keep=1")
+    assert f"belongs to user {OTHER}" in deploy("--exclude=m/", "--keep=1")
     [rest] = set(old.parent.iterdir()) - {(tmp_path / "dest/current").resolve()}
     assert read_tree(rest) == {"m/foreign": b"data"}
     shutil.rmtree(rest / "m")
-    deploy(f"{flag}=m/", "--keep=1")
+    deploy("--exclude=m/", "--keep=1")
     assert not rest.exists()
