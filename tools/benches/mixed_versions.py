@@ -158,6 +158,8 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "mirror: old client": (mixed_mirrors.check_old_client, OLD),
     "mirror: old source": (mixed_mirrors.check_old_source, OLD, NEW),
     "mirror: a channel's failover and rollback": (mixed_mirrors.check_failover, OLD),
+    "mirror: all channels, old source": (mixed_mirrors.check_all_channels, OLD, NEW),
+    "mirror: all channels, old target": (mixed_mirrors.check_all_channels, NEW, OLD),
     "migration from etcd": (mixed_migrations.check_continuation, OLD, NEW, "etcd"),
     "migration from Redis": (mixed_migrations.check_continuation, OLD, NEW, "redis"),
     "patches: a mixed group passes them on": (mixed_patches.check_group, OLD, NEW),

@@ -98,7 +98,7 @@ def test_a_withdrawal_clears_the_steps_for_good(server, tmp_path, way):
     server.start()
     model.publish(1, "--atomic")
     (tmp_path / "dest/added").unlink()
-    assert model.pull(1) == 0
+    assert model.pull(1, "--at=@newest") == 0
 
 
 def test_a_damaged_or_missing_step_costs_a_comparison(server, tmp_path):
