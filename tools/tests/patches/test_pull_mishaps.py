@@ -321,8 +321,8 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     run("push", sources[2], "--delta=never", server=leader)
     for member in (first, second):
         dest = shutil.copytree(sources[0], tmp_path / f"from-{member.port}")
-        assert run_json("pull", dest, server=member)["patches"] == 1
-        run("verify", dest, server=leader)
+        assert run_json("pull", dest, "--at=@newest", server=member)["patches"] == 1
+        run("verify", dest, "--at=@newest", server=leader)
     assert sum(totals("patches_encoded")) == 1
 
 

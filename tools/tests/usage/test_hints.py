@@ -98,10 +98,10 @@ def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, 
     follow = ("pull", "web", *flags, "--at=stable", "--follow", "--json")
     with BackgroundCommand(tmp_path, *follow, server=server) as first:
         first.wait_until(first.lines, "the first round")
-    assert pull("--at=stable") == ""
-    for more in (["--at=missing"], ["--at=canary", "--dry-run"], []):
+    assert pull("--at=stable") == pull() == ""
+    for more in (["--at=missing"], ["--at=canary", "--dry-run"], ["--at=@newest"]):
         assert "web followed channel stable before" in pull(*more)
-    assert pull() == ""
+    assert pull("--at=@newest") == ""
 
 
 def test_an_unknown_keyspace_lists_the_closest_ones(server, site):
