@@ -108,6 +108,6 @@ package enum ExcludeFile {
       default: break
       }
     }
-    return nil
+    return Braces.doubt(about: pattern).map { "\($0); write \\{ for a brace in a name" }
   }
 }
