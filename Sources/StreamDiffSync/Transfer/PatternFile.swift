@@ -51,10 +51,6 @@ package enum PatternFile {
     notify(
       patterns.isEmpty
         ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)")
-    for pattern in patterns {
-      guard let doubt = Braces.doubt(about: pattern) else { continue }
-      notify("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")
-    }
     return patterns
   }
 }
