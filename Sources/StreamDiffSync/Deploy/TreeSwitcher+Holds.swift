@@ -86,11 +86,13 @@ extension TreeSwitcher {
     }
   }
 
-  /// Refuses a live tree that has data of its own at a shared path. Blocks.
-  func checkSharedLinks(in deployment: Deployment) throws(FileError) {
+  /// Refuses a live tree that has data of its own at a shared path, or has lost a shared directory. Blocks.
+  func checkSharedLinks(in deployment: Deployment) throws {
     let lifts = deployment.incoming?.knownLifts ?? HoldLifts()
     do { try checkSharedLinks(lifts) } catch {
-      guard goesBack else { throw error }
+      guard goesBack else {
+        throw error.code == .refused ? ClientFailure(error).caused(by: .switchHeld) : ClientFailure(error)
+      }
       observer.warn(
         "the failed version has its own data at a shared path, which stays in its tree and is set aside with it"
       )
@@ -108,7 +110,10 @@ extension TreeSwitcher {
   /// Blocks.
   func checkSharedLinks(_ lifts: HoldLifts) throws(FileError) {
     for entry in local.shared where !lifts.leaves(ApplicationFile(database: entry.path)) {
-      do { try SharedLinks.check([entry], in: path) } catch {
+      do throws(FileError) {
+        try SharedLinks.check([entry], in: path)
+        if !isReturn { try SharedLinks.checkPresence(of: entry, in: path) }
+      } catch {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error
         let advice = HoldLifts.advice(to: .leave, [HoldLifts.pattern(for: entry.path)])

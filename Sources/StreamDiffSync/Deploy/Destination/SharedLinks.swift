@@ -71,6 +71,17 @@ struct SharedLinks {
     }
   }
 
+  /// Refuses a shared directory that is gone although the current tree links to it. A new one would be empty.
+  static func checkPresence(of entry: LocalPaths.Shared, in path: String) throws(FileError) {
+    let place = "\(path)/\(Deployment.shared)\(PathText.string(entry.path))"
+    guard entry.isDirectory, !PathText.exists(place),
+      let tree = try? RootedDirectory(opening: TreeLocation(directory: Deployment.basePath(in: path))),
+      isLinked(entry, in: tree)
+    else { return }
+    throw FileError(
+      .refused, path: PathText.display(place), "is missing: mount its volume, or create the directory")
+  }
+
   /// Describes a shared path that has no data, while its likely correction names something that no flag covers.
   static func mistake(in local: LocalPaths, at path: String) -> String? {
     let current = Deployment.currentPath(in: path)
