@@ -82,6 +82,11 @@ extension ReleaseMachine {
       if let rollout = position.rollout, let refusal = refusal(afterDropOf: rollout, for: position.version) {
         return refusal
       }
+      // A repository shows only a channel's last move, so a fix can hide the rollback before it.
+      let withdrawal: VersionLog.Move? = position.ledger.withdrawal(of: candidate.root, from: watched)
+      if let withdrawal, ledger.withdrawal(of: candidate.root, from: watched) == nil {
+        return .rolledBackMeanwhile(watched, version: candidate.number, by: withdrawal)
+      }
       guard let start = start[watched], position.wasRolledBack(since: start) else { continue }
       let rollback = position.moves(since: start).first(where: \.withdraws)
       return .rolledBackMeanwhile(watched, version: candidate.number, by: rollback)

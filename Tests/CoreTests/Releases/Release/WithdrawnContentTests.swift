@@ -84,6 +84,19 @@ struct WithdrawnContentTests {
     #expect(target == 1)
   }
 
+  @Test("a withdrawal during the upload stops the job, even if the moves do not show it")
+  func withdrawnMeanwhile() {
+    var log = VersionLog()
+    var machine = ReleaseMachine(.publish(via: nil), on: .stable, hasReports: false)
+    machine.step(.read([ChannelPosition(of: .stable, in: log)], reports: nil))
+    log.versions = [VersionLog.Version(number: 4, root: root(1))]
+    machine.step(.pushed(log.head))
+    log.ledger.add(.init(of: root(1), from: .stable, by: VersionLog.Move(from: 2, to: 1)))
+    machine.step(.read([ChannelPosition(of: .stable, in: log)], reports: nil))
+    let rollback = log.ledger.withdrawal(of: root(1), from: .stable)
+    #expect(machine.action == .finish(.refused(.rolledBackMeanwhile(.stable, version: 4, by: rollback))))
+  }
+
   @Test("a move to another number for the same content offers no undo")
   func undo() throws {
     var server = ReleaseServer()
