@@ -127,11 +127,15 @@ def test_a_path_stays_shared_when_the_current_link_is_lost(site):
     assert (site.current / "uploads/photo").read_bytes() == b"mine"
 
 
-def test_a_shared_directory_that_has_vanished_is_reported(site):
+def test_a_shared_directory_that_has_vanished_holds_the_release(site):
     site.push(release(1))
     assert "missing" not in site.pull("--shared=uploads").stderr
     shutil.rmtree(site.dest / "shared")
-    assert "uploads was missing" in site.pull().stderr
+    site.push(release(2))
+    assert "shared/uploads: is missing: mount its volume" in site.pull(code=5).stderr
+    site.push(release(3) | {".streamdiffholds": b"leave /uploads"})
+    site.pull()
+    assert site.live() == 3 and (site.current / "uploads").is_dir()
 
 
 def test_a_locked_excluded_file_is_reported(site):
