@@ -34,7 +34,7 @@ struct Snapshot: AsyncParsableCommand {
     static let configuration = Snapshot.command(
       "create",
       "Take a snapshot on every member, at the same index.",
-      "Writes continue. The snapshot stays until it is deleted.",
+      "Writes continue. The snapshot stays until it is deleted. If the server knows of damage in it, the exit code is 3.",
       example: "create --json")
 
     @OptionGroup var server: ServerOptions
@@ -43,12 +43,12 @@ struct Snapshot: AsyncParsableCommand {
       let snapshot = try await connection.withClient { try await $0.createCountedSnapshot() }
       let name = "snapshot \(snapshot.manifest.index.rawValue)"
       snapshot.manifest.warnOfUnfinishedPushes(in: name)
-      if let damage = snapshot.damage {
-        Output.complain(
-          "warning: \(name) is damaged on this replica, so a restore from it may fail: \(printable(damage.utf8)); "
-            + "run `streamdiff verify --deep`, and take another snapshot after the repair")
-      }
       Output.print(server.json ? snapshot.json.text : snapshot.manifest.text("created \(name)"))
+      guard let damage = snapshot.damage else { return }
+      throw ClientFailure(
+        .verification,
+        "\(name) is damaged on this replica, so a restore from it may fail: \(printable(damage.utf8)); "
+          + "run `streamdiff verify --deep`, and take another snapshot after the repair")
     }
   }
 

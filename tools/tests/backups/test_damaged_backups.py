@@ -61,7 +61,7 @@ def test_rot_in_an_untagged_old_version_stops_no_backup(server, tmp_path):
     rot(server, content("b"))
     found = run("verify", "--deep", server=server, codes=(3,)).stdout
     assert 'default "model"' in found and "in v1;" in found
-    export = run_json("snapshot", "export", tmp_path / "all.sdx", "--at", create(server), server=server)
+    export = run_json("snapshot", "export", tmp_path / "all.sdx", "--at", create(server, code=3), server=server)
     assert "incomplete" not in export and not export["partial"]
     run("verify", new, server=server)
     run("verify", tmp_path / "all.sdx", server=server)

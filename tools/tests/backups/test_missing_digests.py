@@ -186,7 +186,7 @@ def test_an_unreadable_value_without_a_record_fails_a_snapshot_and_can_be_replac
     flip_in(server.data_dir, value)
     server.start()
     run("put", "other", "value", server=server)
-    created = run("snapshot", "create", "--json", server=server)
+    created = run("snapshot", "create", "--json", server=server, codes=(3,))
     snapshot = json.loads(created.stdout)["index"]
     assert f"snapshot {snapshot} is damaged" in created.stderr
     assert "may hide a key" in json.loads(created.stdout)["damage"]
@@ -220,7 +220,7 @@ def test_a_rollback_to_a_snapshot_that_hides_a_key_changes_nothing(server, tmp_p
     flip_in(server.data_dir, value)
     server.start()
     run("put", "other", "value", server=server)
-    snapshot = run_json("snapshot", "create", server=server)["index"]
+    snapshot = run_json("snapshot", "create", server=server, codes=(3,))["index"]
     run("put", "large", "new", server=server)
 
     run("snapshot", "rollback", snapshot, server=server, codes=(3,))
