@@ -294,7 +294,8 @@ def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_pat
     interrupt_push(second, server)
     repo.backup(server)
     assert repo.pull(dest, "--atomic", code=5)["unfinished_push"] is True
-    assert repo.pull(tmp_path / "plain")["unfinished_push"] is True
+    assert repo.pull(tmp_path / "plain", code=5)["unfinished_push"] is True
+    assert repo.pull(tmp_path / "plain", "--accept-loss")["unfinished_push"] is True
 
     with BackgroundCommand(tmp_path, "pull", dest, "--atomic", *repo.reading, *FOLLOW) as follower:
         follower.wait_until(lambda: "unfinished push" in follower.stderr.read_text(), "the refusal")
