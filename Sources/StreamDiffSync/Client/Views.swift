@@ -54,12 +54,10 @@ package final class ViewClient: Sendable {
         try? await send("Renew", lease)
       }
     }
-    for name in view.keptVersions.keys where view.histories[name] == nil {
-      view.omittedTags[name] = (try? await client.versions(of: name).log()).flatMap { TagList($0) }
-    }
     client.connection.pin(view.manifest, metadata)
     var outcome: Result<Value, any Error>
     do {
+      try await completeHistories(of: &view)
       let value = try await body(ViewReader(view: view, client: client, metadata: metadata))
       outcome = .success(value)
     } catch {
@@ -71,6 +69,20 @@ package final class ViewClient: Sendable {
     await Task { try? await send("Release", lease) }.value
     client.connection.unpin()
     return try outcome.get()
+  }
+
+  /// Fetches the histories that did not fit into the view's message.
+  private func completeHistories(of view: inout LeasedView) async throws(ClientFailure) {
+    for name in view.keptVersions.keys where view.histories[name] == nil {
+      let reader = SnapshotReader(of: name, at: view.manifest.index, with: client)
+      do { view.histories[name] = try await reader.history() } catch let error as RPCError
+        where error.status.code == .unimplemented
+      {
+        view.omittedTags[name] = (try? await client.versions(of: name).log()).flatMap { TagList($0) }
+      } catch {
+        throw ClientFailure(error)
+      }
+    }
   }
 
   private func acquire() async throws(ClientFailure) -> LeasedView {

@@ -168,6 +168,6 @@ package struct TagList: Hashable, Sendable, CustomStringConvertible {
   /// The warning of a backup that lacks these tags.
   package func warning(ofOmissionIn keyspace: KeyspaceName) -> String {
     "this backup holds only the newest version of keyspace \(keyspace), and omits the tags \(self), because the server "
-      + "did not send the tagged versions: copy each with `pull --at`"
+      + "did not send the tagged versions: upgrade it, and back up again"
   }
 }

@@ -15,10 +15,9 @@ private struct SnapshotKeyspace: ChannelBackup {
 
   init(_ reader: SnapshotReader, in manifest: SnapshotManifest, named name: String) async throws {
     // The manifest omits what the caller may not read, so the server must get the chance to refuse.
-    let items: [ContentItem] = try await reader.call(reader.request(.history)).items
+    history = try await reader.history()
     listed = try manifest.listing(of: reader.keyspace, named: name)
-    history = items.count == 2 ? TaggedHistory(decoding: items[0].value, ledger: items[1].value) : nil
-    guard items.isEmpty || history?.head.position == listed.position else { throw reader.damage }
+    guard history == nil || history?.head.position == listed.position else { throw reader.damage }
     keyspace = reader.keyspace
     time = manifest.created
     self.name = name

@@ -65,6 +65,18 @@ final class SnapshotReader: Sendable {
     ContentRequest(part, of: keyspace.description)
   }
 
+  /// It takes no new lease, so it also works with that of a view.
+  /// - Returns: `nil` if the keyspace has no versions.
+  func history() async throws -> TaggedHistory? {
+    let items: [ContentItem] = try await attempt(request(.history)).items
+    guard !items.isEmpty else { return nil }
+    guard items.count == 2, let history = TaggedHistory(decoding: items[0].value, ledger: items[1].value)
+    else {
+      throw damage
+    }
+    return history
+  }
+
   /// Keeps the snapshot while the client only writes or waits. A large restore causes snapshots that would replace it.
   func renewLease() async throws {
     while true {
