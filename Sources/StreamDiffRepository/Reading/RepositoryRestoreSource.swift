@@ -11,7 +11,7 @@ package struct RepositoryRestoreSource: RestoreSource {
   private var ledger: HeadLedger = HeadLedger()
   /// Why the tags of a keyspace cannot be read.
   package private(set) var unreadableTags: [KeyspaceName: String] = [:]
-  /// Whether the source lacks withdrawals or tags. It has warned of them.
+  /// Whether the source lacks withdrawals or tags.
   package private(set) var isIncomplete: Bool = false
 
   init(_ catalog: Catalog, _ version: RepositoryManifest, tables: [KeyspaceName: HistoryTable] = [:]) {
@@ -58,6 +58,7 @@ package struct RepositoryRestoreSource: RestoreSource {
   private mutating func readTables() async throws {
     let versioned: [RepositoryManifest.Keyspace] = version.keyspaces.filter { $0.history != nil }
     guard !versioned.isEmpty else { return }
+    isIncomplete = version.listedKeyspaces.contains { $0.keptVersions != nil && $0.history == nil }
     async let fetched = catalog.fetchedLedger()
     let read = try await CodecThreads.map(versioned) { [catalog] keyspace -> (HistoryTable?, String?) in
       do { return (try await catalog.historyTable(of: keyspace), nil) } catch {
