@@ -58,6 +58,10 @@ struct Scan: NamedCommand {
           lines.add(page)
           return !lines.isFull
         }
+        // A cache takes the index for its watch from the JSON, also before the first write.
+        let mayBeMissing =
+          server.json || keyspace.name == .default || keyspace.name.description.hasPrefix("_streamdiff.")
+        guard exists || mayBeMissing else { throw ClientFailure(missing: keyspace.name) }
         lines.finish()
         if !exists { Output.complain(keyspace.worded("warning: there is no keyspace \(keyspace.name)")) }
       }

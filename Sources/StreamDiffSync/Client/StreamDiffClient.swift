@@ -184,7 +184,7 @@ public final class StreamDiffClient: Sendable {
   public struct Page: Sendable {
     public let entries: [(key: [UInt8], value: [UInt8])]
     public let kind: KeyspaceKind?
-    /// The applied index of the view, the same on every page.
+    /// The applied index of the view, or one at which the channel has named this version; the same on every page.
     public let index: LogIndex
     /// Pass it to `watch` with `index`. It is `nil` if the server does not report it.
     public let history: HistoryID?
@@ -228,7 +228,8 @@ public final class StreamDiffClient: Sendable {
         var deadlines: [[UInt8]: KeyDeadline] = [:]
         for entry in response.entries where entry.deadline != nil { deadlines[entry.key] = entry.deadline }
         let page = Page(
-          entries: entries, kind: response.kind, index: response.index, history: response.history,
+          entries: entries, kind: response.kind, index: connection.version?.namedAt ?? response.index,
+          history: response.history,
           version: response.version, deadlines: deadlines)
         guard try visit(page) else { throw Enough() }
       }

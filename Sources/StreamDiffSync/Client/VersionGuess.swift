@@ -98,7 +98,7 @@ final class VersionGuess: Sendable {
     versions.client.versionedKeyspaces.withLock { _ = $0.insert(keyspace) }
     var finding = Finding.newest
     if let stable = try versions.stable(in: log) {
-      finding = .stable(VersionPin(keyspace: keyspace, version: stable), isNewest: stable == log.head)
+      finding = .stable(stable, isNewest: stable.version == log.head)
     }
     state.withLock { $0.finding = $0.finding ?? finding }
   }

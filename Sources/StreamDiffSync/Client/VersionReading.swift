@@ -17,6 +17,8 @@ struct VersionPin: Sendable {
   let version: VersionLog.Version
   /// `nil` unless the pull of a tag reads the version.
   var followed: Followed?
+  /// For a channel's version, an index at which the channel has named it. A watch of the channel can continue from there.
+  var namedAt: LogIndex?
 
   /// What that pull knows already. Each question that it saves is one that a whole fleet would ask at once.
   struct Followed: Sendable {
@@ -80,7 +82,7 @@ extension StreamDiffClient {
     _ name: String?, of keyspace: KeyspaceName = .default,
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    try await body(reader(of: versions(of: keyspace).resolve(name), in: keyspace))
+    try await body(StreamDiffClient(.pinned(versions(of: keyspace).pin(name)), of: self))
   }
 
   /// Runs `body` with a client that reads the chosen version of a keyspace, or its content if it has no versions.
@@ -125,17 +127,24 @@ extension StreamDiffClient {
 }
 
 extension KeyspaceVersions {
+  func resolve(_ name: String) async throws(ClientFailure) -> VersionLog.Version {
+    try await pin(name).version
+  }
+
   /// - Parameter name: as for `withVersion`.
-  func resolve(_ name: String?) async throws(ClientFailure) -> VersionLog.Version {
+  fileprivate func pin(_ name: String?) async throws(ClientFailure) -> VersionPin {
     guard let name else {
       let log = try await log()
       if let stable = try stable(in: log) { return stable }
-      return try subject(of: log)
+      return VersionPin(keyspace: keyspace, version: try subject(of: log))
     }
-    if client.connection.snapshot != nil, let channel = VersionTag(name) {
-      return try version(of: channel, inSnapshot: await log())
+    let channel = VersionTag(name)
+    if client.connection.snapshot != nil, let channel {
+      return VersionPin(keyspace: keyspace, version: try version(of: channel, inSnapshot: await log()))
     }
-    return try subject(of: await log(of: name == VersionChoice.newestName ? "" : Self.nonEmpty(name)))
+    let log = try await log(of: name == VersionChoice.newestName ? "" : Self.nonEmpty(name))
+    return VersionPin(
+      keyspace: keyspace, version: try subject(of: log), namedAt: channel == nil ? nil : log.index)
   }
 
   /// Lists the snapshot's channels if it lacks this one, because `version log` shows only the present.
@@ -156,9 +165,11 @@ extension KeyspaceVersions {
   /// Applies `DefaultVersion` to a complete log.
   /// - Returns: `nil` if a reader gets the newest version.
   /// - Throws: `.refused` if the channel was removed.
-  func stable(in log: VersionLog) throws(ClientFailure) -> VersionLog.Version? {
+  func stable(in log: VersionLog) throws(ClientFailure) -> VersionPin? {
     switch log.defaultVersion {
-    case .stable: return log.versions.first { $0.tags.contains(VersionTag.stable.description) }
+    case .stable:
+      let version = log.versions.first { $0.tags.contains(VersionTag.stable.description) }
+      return version.map { VersionPin(keyspace: keyspace, version: $0, namedAt: log.index) }
     case .newest: return nil
     case .removed:
       guard let index = client.connection.snapshot?.index.rawValue else {
