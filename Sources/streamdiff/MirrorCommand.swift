@@ -24,7 +24,7 @@ struct MirrorCommand: AsyncParsableCommand {
       STREAMDIFF_TOKEN only if the target has no other credentials and the token lists its address, and copies no tags of a \
       keyspace that has never had stable. A mirror does not take its keyspace from a remote or from STREAMDIFF_KEYSPACE.
 
-      --at @newest copies only the newest content, even if it was rolled back. With --atomic, the target becomes versioned and \
+      --at @newest copies only the newest content, even if it was rolled back. With --atomic, or if the source has versions, the target becomes versioned and \
       publishes each round as one version. It keeps its own history.
 
       The mirror stops with exit code 5 if it would undo writes or moves that the source never received: those of a target with \

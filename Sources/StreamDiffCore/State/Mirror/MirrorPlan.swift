@@ -87,8 +87,7 @@ package struct MirrorPlan: Sendable {
 
   package var main: Subject {
     if case .channel(let channel) = scope { return .channel(channel) }
-    guard copiesAllChannels else { return .newest(isAtomic: isAtomic) }
-    guard hasHadStable else { return .newest(isAtomic: true) }
+    guard copiesAllChannels, hasHadStable else { return .newest(isAtomic: isAtomic || isSourceVersioned) }
     if source[.stable] != nil { return .channel(.stable) }
     return .channel(source.keys.min() ?? .stable)
   }

@@ -18,7 +18,6 @@ final class MirrorLink: Sendable {
     var yields: Bool = false
     /// Whether the target's ledger may lack something of the source's.
     var isLedgerDue: Bool = true
-    var hasWarnedOfOrdinaryTarget: Bool = false
   }
 
   let keyspace: KeyspaceName

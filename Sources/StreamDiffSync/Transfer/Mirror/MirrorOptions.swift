@@ -15,6 +15,7 @@ public struct MirrorOptions: Sendable {
   /// `deletesAnyway` turns both off.
   public var stopsOnMassDeletion = false
   /// Makes the target versioned, so that its readers see only complete rounds. The target remembers this.
+  /// A versioned source implies it.
   public var isAtomic = false
   /// A channel is copied as a version, so it implies `isAtomic`.
   package var scope: MirrorPlan.Scope = .unnamed

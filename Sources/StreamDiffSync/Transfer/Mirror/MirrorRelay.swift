@@ -21,7 +21,7 @@ final class MirrorRelay: Sendable {
   private let failure = Mutex<(any Error)?>(nil)
 
   /// Opens both calls, which attaches the target.
-  /// - Parameter isAtomic: makes the target versioned.
+  /// - Parameter isAtomic: makes the target versioned. A versioned source does so too.
   init(
     _ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter,
     deletions: MirrorDeletions?, isAtomic: Bool
@@ -34,7 +34,8 @@ final class MirrorRelay: Sendable {
       try deletions?.check(origin)
       lastOrigin.withLock { $0 = origin }
     }
-    var method = isAtomic ? "ReceiveAtomically" : "Receive"
+    let isSourceVersioned = lastOrigin.withLock { $0?.isVersioned == true }
+    var method = isAtomic || isSourceVersioned ? "ReceiveAtomically" : "Receive"
     if start.channel != nil { method = "ReceiveChannel" }
     let target = try await MirrorCall(
       method, on: to, side: "target",

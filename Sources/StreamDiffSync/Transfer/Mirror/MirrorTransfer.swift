@@ -85,7 +85,6 @@ struct MirrorTransfer {
     if start.acceptsLoss { reportLoss(attached) }
     // After a reconnect, the target does not report this loss again.
     if attached.isUnrelated { start.deletesAnyway = true }
-    if relay.origin?.isVersioned == true, !attached.isVersioned { warnOfOrdinaryTarget() }
     return try await relay.run { progress, compared in
       guard let content = progress.content else {
         try reportUnpublishedRound()
@@ -123,13 +122,6 @@ struct MirrorTransfer {
       return
     }
     options.onWarning("the target is unchanged, so snapshot \(undone.snapshot.rawValue) has been deleted")
-  }
-
-  private func warnOfOrdinaryTarget() {
-    guard !link.state.withLock({ exchange(&$0.hasWarnedOfOrdinaryTarget, with: true) }) else { return }
-    options.onWarning(
-      "the source is versioned and the target is not, so readers of the target can see a partly copied version: "
-        + "--atomic prevents that")
   }
 
   /// A mirror that follows waits for the source's push to finish. It warns only if that takes long, since every push
