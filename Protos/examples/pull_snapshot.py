@@ -1,6 +1,7 @@
 """Pulls one consistent state of a plain keyspace, checks each chunk's CRC32C and the Merkle root, and saves it.
 
-FILE gets one JSON object. Bytes that are not UTF-8 become lone surrogates, which stream_delta.py turns back.
+A keyspace with releases gives the version of its channel `stable`. FILE gets one JSON object. Bytes that are not UTF-8
+become lone surrogates, which stream_delta.py turns back.
 """
 
 import argparse
@@ -8,14 +9,18 @@ import io
 import json
 from pathlib import Path
 
+import grpc
 from streamdiff.v1.common_pb2 import PLAIN
 from streamdiff.v1.streamdiff_pb2 import NONE, RECEIVER, Ack, Hello, PullRequest, StreamDiffRequest, StreamDiffResponse
+from streamdiff.v1.versions_pb2 import VersionRequest
+from streamdiff.v1.versions_pb2_grpc import VersionsStub
 
 from checksums import crc32c, root_of, wire_crc32c
-from connection import Failure, add_connection_arguments, connect, run
+from connection import RELAY, Failure, Metadata, add_connection_arguments, connect, run
 from sync_call import SyncCall
 
 CREDIT_BYTES = 4 << 20
+LOG_TIMEOUT_SECONDS = 60
 
 
 def checked_payload(response: StreamDiffResponse) -> bytes:
@@ -60,6 +65,23 @@ def apply_puts(data: bytes, entries: dict[bytes, bytes]) -> bytes:
             return data[start:]
 
 
+def stable_version(channel: grpc.Channel, keyspace: str, metadata: Metadata) -> str | None:
+    """Returns None if the keyspace has never had `stable`. A call that names no version gets the newest one."""
+    try:
+        log = VersionsStub(channel).Log(VersionRequest(keyspace=keyspace), LOG_TIMEOUT_SECONDS, (*RELAY, *metadata))
+    except grpc.RpcError as error:
+        reason = dict(error.trailing_metadata() or ()).get("streamdiff-reason", "")
+        if reason.startswith(("not-versioned", "missing-keyspace")):
+            return None
+        raise
+    for version in log.versions:
+        if "stable" in version.tags:
+            return f"v{version.number}"
+    if log.stable_removed:
+        raise Failure(f"the channel stable of {keyspace} was removed")
+    return None
+
+
 def pull(call: SyncCall, keyspace: str) -> tuple[Hello, dict[bytes, bytes]]:
     """Returns the server's Hello and the entries, whose root the caller must check."""
     hello = Hello(role=RECEIVER, version=1, keyspace=keyspace, kind=PLAIN, root=root_of({}), credit=CREDIT_BYTES)
@@ -89,9 +111,12 @@ def main() -> None:
     add_connection_arguments(parser)
     options = parser.parse_args()
 
-    metadata = () if options.snapshot is None else (("streamdiff-snapshot", options.snapshot),)
-    with connect(options) as channel, SyncCall(channel, metadata) as call:
-        server, entries = pull(call, options.keyspace)
+    metadata: Metadata = () if options.snapshot is None else (("streamdiff-snapshot", options.snapshot),)
+    with connect(options) as channel:
+        if version := stable_version(channel, options.keyspace, metadata):
+            metadata += (("streamdiff-version" if options.snapshot is None else "streamdiff-view-version", version),)
+        with SyncCall(channel, metadata) as call:
+            server, entries = pull(call, options.keyspace)
     if server.kind != PLAIN:
         raise Failure(f"there is no keyspace {options.keyspace}")
     root = root_of(entries)
