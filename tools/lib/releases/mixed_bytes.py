@@ -131,7 +131,7 @@ def mirror_costs(work: Path, sending: Path, client: Path, receiving: Path) -> Co
         for name, (number, step) in itertools.product(CONTENTS, enumerate(("first", "update"))):
             run("publish", tree(work / "source", _release(name, number)), name, server=source, binary=sending)
             with Proxy(target.address) as proxy:
-                run(*mirror_command(source, proxy, "--keyspace", name), binary=client)
+                run(*mirror_command(source, proxy, f"{name}:stable"), binary=client)
                 costs[f"{name}, {step}"] = Cost(proxy.carried)
             require_data(
                 keyspace(source, name)["root"] == keyspace(target, name)["root"], f"the roots of {name} differ"

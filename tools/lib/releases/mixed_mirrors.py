@@ -140,3 +140,20 @@ def check_failover(work: Path, old: Path) -> None:
     with Server(work / "west", binary=old) as west:
         detach(west, old)
         run("verify", "--deep", server=west, binary=old)
+
+
+def check_all_channels(work: Path, sending: Path, receiving: Path) -> None:
+    """This build's commands read `stable` and mirror every channel, whichever release the servers run."""
+    with Server(work / "east", binary=sending) as east, Server(work / "west", binary=receiving) as west:
+        for name, channel in (("good", "stable"), ("bad", "stable"), ("next", "canary"), ("draft", "preview")):
+            run("publish", write_tree(work / "source", {"name": name.encode()}), f"default:{channel}", server=east)
+        run(*mirror_command(east, west, "default"))
+        run("rollback", "default", server=east)
+        run("version", "untag", "preview", server=east)
+        run(*mirror_command(east, west, "default"))
+        for site in (east, west):
+            read = [run("get", "name", *flags, server=site).stdout for flags in ([], ["--at=canary"])]
+            require_data(read == ["good", "next"], f"the channels name {read}")
+            run("get", "name", "--at=preview", server=site, codes=(1,))
+            run("pull", work / f"copy-{site.port}", server=site)
+            require_data((work / f"copy-{site.port}/name").read_text() == "good", "a pull does not get stable")

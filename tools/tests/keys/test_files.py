@@ -314,7 +314,8 @@ def test_the_example_of_the_manual_lists_reads_and_watches(server, tmp_path):
     script = f'protos=$1; "$0"{generate}'
     subprocess.run(["sh", "-c", script, sys.executable, ROOT / "Protos"], cwd=tmp_path, check=True)
     tree = write(tmp_path / "tree", {b"index.html": b"hello", b"css/site.css": b"p{}"})
-    run("push", tree, "--keyspace=site", server=server)
+    run("publish", tree, "site", server=server)
+    run("publish", write(tree, {b"index.html": b"unproven"}), "site:canary", server=server)
     output = tmp_path / "output"
     command = [sys.executable, "-c", program, server.address]
     with output.open("w") as file, subprocess.Popen(command, cwd=tmp_path, stdout=file) as example:
@@ -324,10 +325,10 @@ def test_the_example_of_the_manual_lists_reads_and_watches(server, tmp_path):
 
         try:
             wait_for("hello")
-            run("push", write(tree, {b"css/site.css": b"b{}"}), "--keyspace=site", server=server)
-            wait_for("changed b'css/site.css'\n")
+            run("version", "tag", "canary", "stable", "--move", "--keyspace=site", server=server)
+            wait_for("stable names v2\n")
         finally:
             example.kill()
     lines = output.read_text().splitlines()
     assert lines[:4] == ["0 b'css/'", "3 b'css/site.css'", "5 b'index.html'", "b'hello'"]
-    assert set(lines[4:]) == {"changed b'css/site.css'"}
+    assert lines[4:] == ["stable names v2"]

@@ -83,6 +83,8 @@ def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target,
 
 def test_a_refused_first_copy_leaves_the_target_ordinary(server, target, tmp_path):
     push(server, tmp_path, {"a": "1"})
+    mirror(server, target)
+    run("mirror", "--detach", "--to", target.address)
     push(target, tmp_path, {"b": "1", "c": "1"})
     for flags, remedy in [([], "--accept-loss"), (["--accept-loss"], "--delete-anyway")]:
         assert remedy in run(*mirror_command(server, target, "--atomic", *flags), codes=(5,)).stderr

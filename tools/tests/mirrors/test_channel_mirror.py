@@ -148,7 +148,7 @@ def test_a_following_mirror_owns_the_channel_and_outlasts_its_removal(server, ta
     with FollowingMirror(tmp_path, server, target, *AT) as running:
         run("version", "rollback", "stable", server=target)
         wait_until(lambda: moves(target) == [1, 2, 1, 2], 60, "the mirror to move the channel again")
-        run("version", "untag", "stable", server=server)
+        run("version", "untag", "stable", "--yes", server=server)
         wait_until(lambda: "was removed" in running.errors.read_text(), 60, "a warning")
         assert tags(target) == {"stable": 2}
         run("version", "tag", "v1", "stable", server=server)
@@ -163,17 +163,15 @@ def test_refusals_leave_the_target_writable(server, target, tmp_path):
     def refusal(code, *flags):
         return run(*mirror_command(server, target, *flags), codes=(code,)).stderr
 
-    assert "needs --atomic" in refusal(64, "--at=stable")
     assert "takes a channel" in refusal(64, "--atomic", "--at=v1")
-    assert "one channel" in refusal(64, *AT, "--at=canary")
+    assert "give --at once" in refusal(64, *AT, "--at=canary")
     own = write_tree(tmp_path / "own", {"a": b"1", "b": b"2"})
     run("push", own, server=target)
     run("push", release(tmp_path, "one"), server=server)
-    assert "version" in refusal(5, *AT)
+    assert "has no channels" in refusal(5, *AT)
     publish(server, tmp_path, "one", "canary")
     assert "has no tag stable" in refusal(1, *AT)
     assert "--accept-loss" in refusal(5, "--atomic", "--at=canary")
-    assert "--delete-anyway" in refusal(5, "--atomic", "--at=canary", "--accept-loss")
     run("push", write_tree(own, {"a": b"3", "b": b"2"}), server=target)
 
 
@@ -202,8 +200,8 @@ def test_keys_follow_a_rollback_on_a_new_leader_and_a_plain_mirror_continues(ser
         push(3)
         run("version", "rollback", "stable", server=server)
         wait_until(lambda: tags(group) == {"stable": 1}, 60, "the rollback")
-    assert "--at CHANNEL" in run(*mirror_command(server, group)).stderr
-    assert (run("get", "a", server=group).stdout, tags(group)) == ("3", {"stable": 1})
+    run(*mirror_command(server, group, "--at=@newest"))
+    assert (run("get", "a", "--at=@newest", server=group).stdout, tags(group)) == ("3", {"stable": 1})
 
 
 def test_a_deploy_token_reads_the_source_and_a_publish_token_writes_the_target(tmp_path):

@@ -217,13 +217,36 @@ def test_refused_first_copy_leaves_the_target_alone(tmp_path, server, target):
     large = {"large": random.Random(1).randbytes(300_000)}
     run("push", tree(tmp_path / "tree", large), server=server)
     put(target, "key")
-    assert "plain" in refusal(server, target, "--accept-loss")
+    for flags in ([], ["--accept-loss"]):
+        said = refusal(server, target, *flags)
+        assert "plain" in said and "--accept-loss" not in said
     run("drop", "default", "--yes", server=target)
+    mirror(server, target)
+    detach(target)
     run("push", tree(tmp_path / "tree", large | {"a": b"a", "b": b"b"}), server=target)
     before = root(target)
     assert "2 of the 3 files" in refusal(server, target, "--accept-loss")
-    assert root(target) == before
+    assert root(target) == before and run_json("snapshot", "list", server=target)["snapshots"] == []
     run("drop", "default", "--yes", server=target)
+
+
+def test_one_flag_replaces_unrelated_content(server, target):
+    put(server, "ours")
+    push(target, {str(number): "theirs" for number in range(10)})
+    snapshot = mirror(server, target, "--accept-loss")["snapshot"]
+    assert root(target) == root(server)
+    assert run("get", "9", "--at", snapshot, server=target).stdout == "theirs"
+
+
+def test_a_refusal_by_the_guard_leaves_the_loss_to_be_accepted_again(server, target):
+    push(server, {str(number): "old" for number in range(10)})
+    mirror(server, target)
+    run("drop", "default", "--yes", server=server)
+    put(server, "new")
+    assert "has been deleted" in refusal(server, target, "--accept-loss")
+    assert "dropped and created again" in refusal(server, target, "--delete-anyway")
+    snapshot = mirror(server, target, "--accept-loss", "--delete-anyway")["snapshot"]
+    assert [each["index"] for each in run_json("snapshot", "list", server=target)["snapshots"]] == [snapshot]
 
 
 @pytest.mark.main_rows("auto")

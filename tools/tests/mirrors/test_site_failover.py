@@ -37,7 +37,7 @@ def test_a_hotfix_of_the_standby_survives_the_failback(server, west, tmp_path):
     mirror(server, west)
     detach(west)
     publish(west, tmp_path, "hotfix")
-    mirror(west, server, "--keyspace=app")
+    mirror(west, server, "--keyspace=app", "--at=@newest")
     detach(server)
     assert "has moved channel stable" in mirror(server, west, code=5)
     # The mirror of another channel attaches the keyspace, which does not expose this one.
@@ -64,7 +64,7 @@ def test_no_mirror_undoes_a_withdrawal(server, west, tmp_path, side, move):
     if move == "rollback":
         run("rollback", "app", server=target)
     else:
-        run("version", "untag", "stable", "--keyspace=app", server=target)
+        run("version", "untag", "stable", "--yes", "--keyspace=app", server=target)
     if move == "recreation":
         run("version", "tag", "v1", "stable", "--keyspace=app", server=target)
     target.stop()
@@ -144,5 +144,5 @@ def test_each_side_takes_a_token(tmp_path):
 
 
 def test_a_name_excludes_the_released_flags(server, west):
-    for flag in ("--keyspace=app", "--at=stable"):
-        assert "either NAME" in mirror(server, west, "app", flag, code=64)
+    for flags in (["app", "--keyspace=app"], ["app:canary", "--at=stable"]):
+        assert "either NAME" in mirror(server, west, *flags, code=64)

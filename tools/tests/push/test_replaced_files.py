@@ -272,8 +272,10 @@ def test_followers_and_deployments_take_edited_copies(place, tmp_path):
 @pytest.mark.parametrize(("old", "new", "code"), [(site(0), site(1), 0), (checkpoint(1), checkpoint(2), 5)])
 def test_a_guarded_mirror_counts_only_shared_content(place, shared, server, tmp_path, old, new, code):
     keyspace = place.flags[2:]
-    run("push", tree(tmp_path / "old", old), *keyspace, server=server)
     place.push(new, "--atomic")
+    run(*mirror_command(shared, server, *keyspace))
+    run("mirror", "--detach", "--to", server.address, *keyspace)
+    run("push", tree(tmp_path / "old", old), "--delete-anyway", *keyspace, server=server)
     run(*mirror_command(shared, server, "--atomic", "--accept-loss", *keyspace), codes=(code,))
     run("verify", tmp_path / "old" if code else place.source, *keyspace, server=server)
 

@@ -128,6 +128,34 @@ def test_a_command_that_finds_no_local_server_names_the_login(home):
     for line in ("ls", "pull web --at 5", "status --wait --timeout 1s", "compact", "verify --deep"):
         done = subprocess.run([*isolated, BINARY, *line.split()], capture_output=True, text=True, timeout=120)
         assert done.returncode == 4 and "pass --login" in done.stdout + done.stderr, line
+    for line in ("get key", "rollback site"):
+        words = [*isolated, BINARY, *line.split(), "--server", "127.0.0.1:7401"]
+        done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 4 and "pass --login" in done.stderr, line
+
+
+def test_no_message_speaks_of_a_keyspace_that_nobody_has_named(server, home):
+    at = f"--server {server.address}"
+    typed(f"publish {write_tree(home / 'public', {'index': b'one'})} site {at}")
+    typed(f"snapshot create {at}")
+    lines = ["get key", "put key new --if-value old", "scan", "ls", "pull web", "pull web --follow", "verify public"]
+    lines += ["pull web --at @latest", "snapshot rollback @latest", "version rollback stable", "rollout status"]
+    for line in [*(f"{each} {at}" for each in lines), f"mirror --from {server.address} --to {server.address}"]:
+        said = typed(line, None).stderr
+        assert "names no keyspace" in said and "default" not in said, line
+    assert "site" in follow_hint(typed(f"get key {at}", 1).stderr, "ls --keyspaces")
+    typed(f"put key value {at}")
+    said = typed(f"version rollback stable {at}", 5).stderr
+    assert "--in NAME" in said and "default" not in said and "--atomic" not in said
+
+
+@pytest.mark.parametrize("name", ["--in site", "--keyspace site --login"])
+def test_the_advice_of_a_server_works_as_printed(host, home, name):
+    for text in (b"one", b"two"):
+        command("publish", write_tree(home / "public", {"index": text}), "site")
+    typed(f"version tag v1 launch {name}")
+    assert "removed the tag launch" in follow_hint(typed(f"version tag v2 launch {name}", 5).stderr, "version untag")
+    assert "v2" in follow_hint(typed(f"get index --at v9 {name}", 1).stderr, "version log")
 
 
 def test_latest_names_the_newest_snapshot(server, home, monkeypatch):

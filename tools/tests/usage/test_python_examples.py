@@ -145,6 +145,17 @@ def test_an_empty_keyspace_differs_from_a_missing_one(server, examples):
     assert examples.pull(server.address) == {}
 
 
+def test_a_pull_gets_stable_also_from_a_snapshot(server, examples):
+    for value, tag in (("good", "stable"), ("unproven", "canary")):
+        run("push", "-", "--atomic", "--tag", tag, stdin=json.dumps({"key": "a", "value": value}), server=server)
+    assert examples.pull(server.address) == {"a": "good"}
+    index = run_json("snapshot", "create", server=server)["index"]
+    run("version", "untag", "stable", "--yes", server=server)
+    assert examples.pull(server.address, "--snapshot", index) == {"a": "good"}
+    examples.saved.unlink()
+    assert "was removed" in examples.refused_pull(server.address)
+
+
 def test_more_than_the_credit_travels_both_ways_in_the_recommended_chunks(server, examples):
     generator = random.Random(1)
     large = {f"key/{number}": "x" * generator.randrange(400) for number in range(20_000)}
