@@ -5,6 +5,9 @@ import StreamDiffService
 
 /// The patterns of paths that a transfer or a comparison ignores on both sides.
 struct ExcludeOptions: ParsableArguments {
+  private static let negationAdvice: String =
+    "! makes an exception only in the file of --exclude-from; write \\! for a name that begins with it"
+
   @Option(parsing: .singleValue, help: ArgumentHelp("Skip paths that match. Repeatable.", valueName: "glob"))
   var exclude: [String] = []
   @Option(
@@ -17,7 +20,8 @@ struct ExcludeOptions: ParsableArguments {
   /// Reads the files. Call it only once, because a file may be a pipe.
   func patterns() throws(ValidationError) -> [String] {
     for pattern in exclude {
-      guard let fault = ExcludeFile.misleadingCharacter(in: pattern) else { continue }
+      let negation: String? = pattern.hasPrefix("!") ? Self.negationAdvice : nil
+      guard let fault = negation ?? ExcludeFile.misleadingCharacter(in: pattern) else { continue }
       throw ValidationError("--exclude '\(printable(pattern.utf8.prefix(80)))': \(fault)")
     }
     var patterns: [String] = []
@@ -30,12 +34,6 @@ struct ExcludeOptions: ParsableArguments {
       }
       if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
       patterns += found
-    }
-    for pattern in patterns + exclude {
-      let isNegated: Bool = pattern.hasPrefix("!") && exclude.contains(pattern)
-      let doubt: String? = isNegated ? "\"!\" makes an exception only in the file of --exclude-from" : nil
-      guard let doubt = doubt ?? Braces.doubt(about: pattern) else { continue }
-      Output.complain("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")
     }
     // As in git, no exception in a file overrides the command line.
     patterns = patterns.contains(where: Exclusions.isException) ? patterns + exclude : exclude + patterns

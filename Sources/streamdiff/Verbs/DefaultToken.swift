@@ -16,18 +16,26 @@ enum DefaultToken {
   private static let localServer = ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)
 
   /// - Parameter servicePath: where `deploy --service` keeps its token. That command asks before it takes a saved one.
+  ///   It never takes the user's own token unasked, because the service's user and commands can read it.
   static func find(for server: ServerOptions, servicePath: String?) async throws -> LoadedToken? {
     var settings = server.settings
     let hasAddress = exchange(&settings.hasAddress, with: false)
     guard settings.isEmpty else { return nil }
-    let candidates = [servicePath, hasAddress ? nil : TokenInput.loginPath]
-    let saved = candidates.compactMap(\.self).first(where: PathText.exists)
     let isService = servicePath != nil
+    let login = hasAddress ? nil : TokenInput.loginPath.flatMap { PathText.exists($0) ? $0 : nil }
+    let saved = isService ? servicePath.flatMap { PathText.exists($0) ? $0 : nil } : login
+    let hasChoice = saved != nil || login != nil
     var token = try piped(
-      within: isService && saved != nil ? replacementPipeWait : shortPipeWait, orElse: saved)
+      within: isService && hasChoice ? replacementPipeWait : shortPipeWait, orElse: saved)
     if token == nil, let saved {
       if isService, TokenInput.canPrompt { token = try TokenInput.fromPrompt(orElse: saved) }
       token = try token ?? LoadedToken(file: saved)
+    }
+    if token == nil, login != nil, !TokenInput.canPrompt {
+      throw ClientFailure(
+        .refused,
+        "the service would have all rights of your saved token: give it one from `streamdiff invite NAME` on standard "
+          + "input, or add --login")
     }
     if token == nil, !hasAddress { token = try await askUnlessServerIsLocal() }
     return token

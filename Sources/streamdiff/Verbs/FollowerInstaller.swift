@@ -210,11 +210,6 @@ struct FollowerInstaller {
     on connection: Connection, _ repository: RepositoryService?
   ) async {
     if !connection.json { Output.print(report.summary) }
-    if let token = connection.token, token.place == TokenInput.loginPath {
-      Output.complain(
-        "warning: the service has all rights of your saved token; `streamdiff invite \(target.keyspace)` makes one that only reads"
-      )
-    }
     for path in report.overrides {
       Output.complain(
         "warning: \(printable(path.utf8)) sets ExecStart, so the channel and the flags in the unit have no effect"

@@ -134,6 +134,12 @@ def test_each_change_is_printed_and_a_new_flag_keeps_the_others(service):
     assert "removed --shared db" in said and "warning" not in said and "--exec" not in service.unit.read_text()
 
 
+def test_a_service_takes_the_saved_login_only_if_asked(service):
+    assert "all rights of your saved token" in service.deploy("--service < /dev/null", code=5)
+    assert not service.unit.exists() and not service.token.exists()
+    assert "can write to the server" in service.deploy("--service --login")
+
+
 def test_another_keyspace_does_not_inherit_flags(service):
     service.install("--exec true < old.token", "site:none")
     before = service.unit.read_text()

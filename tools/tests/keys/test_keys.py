@@ -93,9 +93,9 @@ def test_a_scan_can_omit_values_and_stop_early(server, tmp_path):
     assert run("scan", "--keyspace=site", "--limit=2", server=server).stdout == "a\nb\n"
 
 
-def test_scan_and_delete_warn_about_a_missing_keyspace(server):
+def test_a_missing_keyspace_fails_a_scan_and_gets_a_warning_from_delete(server):
     run("put", "k", "v", server=server)
-    for command in (["scan", "absent"], ["delete", "absent"]):
+    for command, code, prefix in ((["scan", "absent"], 1, ""), (["delete", "absent"], 0, "warning: ")):
         assert run(*command, server=server).stderr == ""
-        done = run(*command, "--keyspace=typo", server=server)
-        assert (done.stdout, done.stderr) == ("", "streamdiff: warning: there is no keyspace typo\n")
+        done = run(*command, "--keyspace=typo", server=server, codes=(code,))
+        assert done.stdout == "" and done.stderr.startswith(f"streamdiff: {prefix}there is no keyspace typo")

@@ -24,12 +24,12 @@ def test_braces_keep_keys_out_of_a_push_and_databases_out_of_a_pull(server, tmp_
         assert read_tree(tmp_path / "copy") == state | {"page": b"1"}
 
 
-def test_a_pattern_that_is_probably_mistyped_gets_a_warning(server, tmp_path):
-    mistyped = ["*.{key, pem}", "*.{key,pem", "log.{1..3}", "!keep"]
-    intended = ["*.{key,pem}", "\\{a, b", "{{name}}", "{a b,c}", "a!"]
-    flags = [f"--exclude={pattern}" for pattern in mistyped + intended]
-    said = run("push", write_tree(tmp_path / "site", {"page": b"1"}), *flags, server=server).stderr
-    assert [line.split("'")[1] for line in said.splitlines() if "may match nothing" in line] == mistyped
+def test_a_pattern_that_is_probably_mistyped_is_refused(server, tmp_path):
+    site = write_tree(tmp_path / "site", {"page": b"1"})
+    for pattern in ["*.{key, pem}", "*.{key,pem", "log.{1..3}", "!keep"]:
+        assert pattern in run("push", site, f"--exclude={pattern}", server=server, codes=(64,)).stderr
+    intended = ["*.{key,pem}", "\\{a, b", "{{name}}", "{a b,c}", "a!", "\\!keep"]
+    run("push", site, *[f"--exclude={pattern}" for pattern in intended], server=server)
 
 
 @pytest.mark.main_rows(r"build/\n!build/keep.log", r"/build/*\n!/build/keep.log")
