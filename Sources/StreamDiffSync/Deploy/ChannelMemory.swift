@@ -13,23 +13,26 @@ final class ChannelMemory: Sendable {
   private let isDeployment: Bool
   private let cacheDirectory: String?
   private let pulled: VersionTag?
+  private let readsDefault: Bool
   /// The tag to remember. A single pull that writes in place makes a copy, and follows nothing.
   private let followed: VersionTag?
   private let needsSaving: Mutex<Bool> = Mutex(false)
 
   /// - Returns: `nil` unless the destination is a path.
-  init?(of destination: TransferLocation, pulling tag: VersionTag?, _ options: PullOptions) {
+  init?(of destination: TransferLocation, from source: any VersionSource, _ options: PullOptions) {
     guard case .path(let path) = destination else { return nil }
     self.path = path
     isDeployment = options.deployment != nil
     cacheDirectory = options.cache.directory
-    pulled = tag
-    followed = isDeployment || options.follows ? tag : nil
+    pulled = source.tag
+    readsDefault = source.readsDefaultVersion
+    followed = isDeployment || options.follows ? source.tag : nil
   }
 
   /// Warns if the destination followed another channel. Call it before the first round.
   func check(warn: (String) -> Void) async {
     let (former, exists) = await FileThreads.run { (self.read(), PathText.exists(self.path)) }
+    if readsDefault, former == .stable, exists { return }
     // The cache may still describe an earlier directory at this path.
     needsSaving.withLock { $0 = former != pulled || !exists }
     ChannelHints.warning(for: PathText.display(path), from: former, to: pulled).map(warn)

@@ -27,7 +27,7 @@ package struct PullDriver: Sendable {
 
   private var source: any VersionSource { job.source }
   private var observer: any TransferObserver { job.observer }
-  private var channel: ChannelMemory? { ChannelMemory(of: job.destination, pulling: source.tag, job.options) }
+  private var channel: ChannelMemory? { ChannelMemory(of: job.destination, from: source, job.options) }
 
   private func makeRounds(_ channel: ChannelMemory?) async -> any RoundDriver {
     guard let deploying = job.options.deployment else { return await CopyDriver(job, channel) }

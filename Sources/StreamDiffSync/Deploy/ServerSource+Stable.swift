@@ -11,6 +11,8 @@ extension ServerSource {
     var isFound: Bool = false
   }
 
+  package var readsDefaultVersion: Bool { client.connection.guess != nil }
+
   package var stableSource: (any VersionSource)? {
     stableSearch.map { _ in ServerSource(client, keyspace, at: .stable, following: following) }
   }

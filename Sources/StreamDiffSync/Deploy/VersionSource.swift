@@ -15,6 +15,9 @@ package protocol VersionSource: Sendable {
   /// The keyspace whose history a server reports; `nil` for other sources.
   var followedKeyspace: KeyspaceName? { get }
 
+  /// Whether the source applies `DefaultVersion` by itself, and so reads `stable` without having a tag.
+  var readsDefaultVersion: Bool { get }
+
   /// The same source at the channel `stable`; `nil` unless the pull names no version, and has to apply `DefaultVersion`.
   var stableSource: (any VersionSource)? { get }
 
@@ -62,6 +65,7 @@ package protocol VersionSource: Sendable {
 extension VersionSource {
   package var avoidsServer: Bool { false }
   package var followedKeyspace: KeyspaceName? { nil }
+  package var readsDefaultVersion: Bool { false }
   package var stableSource: (any VersionSource)? { nil }
 
   package func hasStable() async throws -> Bool { false }

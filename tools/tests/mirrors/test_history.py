@@ -182,9 +182,11 @@ def test_running_clients_stop_at_a_rollback_and_keep_their_data(server, tmp_path
         assert (watch.process.wait(90), pull.process.wait(90)) == (1, 5)
     assert "another history" in watch.stderr.read_text()
     assert "filler" not in watch.stdout.read_text()
-    assert "start the pull again" in pull.stderr.read_text()
+    assert "--accept-loss" in pull.stderr.read_text()
+    for flags in ((), ("--follow",)):
+        assert "--accept-loss" in run("pull", copy, *flags, server=server, codes=(5,)).stderr
     assert json.loads(copy.read_text()) == {"key": "k", "value": "good"}
-    run("pull", copy, server=server)
+    run("pull", copy, "--accept-loss", server=server)
     assert "old" in copy.read_text()
 
 

@@ -21,6 +21,7 @@ from unfinished_pushes import MOST_OF_A_RELEASE, described, held_push, interrupt
 
 FIXTURE = ROOT / "Tests/Fixtures/unfinished-push/data.tar.xz"
 WARNING = "unfinished push"
+RESCUE = ("--accept-loss", "--wait=0s")
 
 
 @pytest.fixture
@@ -66,8 +67,8 @@ def reports(*command, server=None, codes=(0,)):
 def test_readers_report_an_interrupted_push_until_one_completes(tmp_path, site, old, new, how):
     def readers(verify_code):
         return [
-            reports("pull", tmp_path / "copy", server=site),
-            reports("pull", tmp_path / "copy", "--dry-run", "--exclude", "file-00", server=site),
+            reports("pull", tmp_path / "copy", *RESCUE, server=site),
+            reports("pull", tmp_path / "copy", *RESCUE, "--dry-run", "--exclude", "file-00", server=site),
             reports("verify", new, server=site, codes=(verify_code,)),
             reports("snapshot", "export", tmp_path / "export", server=site),
             WARNING in run("status", server=site).stdout,
@@ -92,7 +93,7 @@ def test_readers_report_an_interrupted_push_until_one_completes(tmp_path, site, 
 @pytest.mark.parametrize("flags", [(), ("--no-delete",), ("--exclude", "file-01")])
 def test_any_completed_push_clears_the_mark(tmp_path, site, new, flags):
     interrupt_push(new, site)
-    run("pull", tmp_path / "copy", server=site)
+    run("pull", tmp_path / "copy", *RESCUE, server=site)
     if flags:
         (tmp_path / "copy/file-01").unlink()
     run("push", tmp_path / "copy", *flags, server=site)
@@ -147,7 +148,8 @@ def test_an_adopted_version_stays_unfinished(tmp_path, site, new):
     run("snapshot", "export", tmp_path / "export", server=site)
     run("push", new, "--atomic", server=site)
     assert not reports("pull", tmp_path / "copy", server=site)
-    assert reports("pull", tmp_path / "copy", "--at", "v1", server=site)
+    assert WARNING in run("pull", tmp_path / "copy", "--at", "v1", server=site, codes=(5,)).stderr
+    assert reports("pull", tmp_path / "copy", "--at", "v1", *RESCUE, server=site)
     assert WARNING in run("push", tmp_path / "export", server=site, codes=(5,)).stderr
     assert not is_marked(site)
 
@@ -170,7 +172,8 @@ def test_snapshots_exports_and_restores_keep_the_mark(tmp_path, site, new):
     listed = run_json("snapshot", "list", server=site)["snapshots"]
     assert [each["unfinished_push"] for each in listed] == [False, True]
     assert reports("snapshot", "list", server=site)
-    assert reports("pull", tmp_path / "copy", "--at", mixed["index"], server=site)
+    assert WARNING in run("pull", tmp_path / "copy", "--at", mixed["index"], server=site, codes=(5,)).stderr
+    assert reports("pull", tmp_path / "copy", "--at", mixed["index"], *RESCUE, server=site)
     assert not reports("pull", tmp_path / "copy", "--at", clean, server=site)
     assert reports("snapshot", "export", tmp_path / "export", "--at", mixed["index"], server=site)
 
@@ -194,7 +197,7 @@ def test_recorded_marks_are_still_read(tmp_path):
     assert reports("snapshot", "verify", tmp_path / "export")
     with Server(tmp_path / "data") as server:
         assert reports("snapshot", "list", server=server)
-        assert reports("pull", tmp_path / "copy", server=server)
+        assert reports("pull", tmp_path / "copy", *RESCUE, server=server)
         assert read_tree(tmp_path / "copy") == {"a": b"a\n"}
         # Equal roots complete a push, and a marked source marks an equal keyspace.
         assert run_json("push", tmp_path / "copy", server=server)["mode"] == "equal"
@@ -251,6 +254,34 @@ def test_a_follower_stops_waiting_and_notices_a_completion_without_changes(tmp_p
         (tmp_path / "empty").mkdir()
         assert run_json("push", tmp_path / "empty", "--no-delete", server=site)["entries_changed"] == 0
         follower.wait_until(lambda: not follower.lines()[-1]["unfinished_push"], "a round after the push")
+
+
+def test_a_single_pull_waits_for_a_running_push(tmp_path, site, old, new):
+    copy = tmp_path / "copy"
+    run("pull", copy, server=site)
+    with running_push(new, site) as complete:
+        assert "--wait" in run("pull", copy, "--wait=100ms", server=site, codes=(5,)).stderr
+        with BackgroundCommand(tmp_path, "pull", copy, server=site) as pull:
+            pull.wait_until(lambda: "waiting" in pull.stderr.read_text(), "the wait")
+            assert read_tree(copy) == read_tree(old)
+            complete()
+            assert pull.process.wait(60) == 0
+    assert read_tree(copy) == read_tree(new)
+
+
+def test_no_pull_copies_the_remains_of_a_dead_push(tmp_path, site, old, new):
+    copy = tmp_path / "copy"
+    run("pull", copy, server=site)
+    push_with_unreadable_file(new, site)
+    for flags in ((), ("--dry-run", "--wait=0s")):
+        assert "--accept-loss" in run("pull", copy, *flags, server=site, codes=(5,)).stderr
+    with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", "--wait=100ms", server=site) as follower:
+        follower.wait_until(lambda: "stays as it is" in follower.stderr.read_text(), "the refusal")
+        assert read_tree(copy) == read_tree(old)
+        (new / "secret").unlink()
+        run("push", new, server=site)
+        follower.wait_until(lambda: any("root" in line for line in follower.lines()), "a round after the push")
+    assert read_tree(copy) == read_tree(new)
 
 
 def test_automatic_snapshots_wait_for_a_running_push(site, new):
