@@ -18,7 +18,7 @@ final class VersionGuess: Sendable {
     var finding: Finding?
     /// Whether the caller has got an answer, so that its read cannot start again.
     var hasAnswered: Bool = false
-    /// Whether an answer with another version was refused.
+    /// Whether an answer had another version. The rest of this run fails too, in case its caller has ignored that error.
     var hasMissed: Bool = false
     /// Whether the server has failed a call that named no version, perhaps for a path that only the newest one lacks.
     var hasFailed: Bool = false
@@ -66,11 +66,13 @@ final class VersionGuess: Sendable {
   /// - Parameter served: the version that an answer shows; `nil` for a keyspace without versions.
   func check(_ served: UInt64?) async throws(ClientFailure) {
     if served != nil { try await decide() }
-    guard let wanted = pin?.version, wanted.number != served else {
-      state.withLock { $0.hasAnswered = true }
-      return
+    let isRight = pin.map { $0.version.number == served } ?? true
+    let isAccepted = state.withLock { state in
+      if !isRight { state.hasMissed = true }
+      if !state.hasMissed { state.hasAnswered = true }
+      return !state.hasMissed
     }
-    state.withLock { $0.hasMissed = true }
+    guard !isAccepted else { return }
     throw ClientFailure(.failed, "\(versions.keyspace) got another version while it was read: try again")
   }
 
@@ -79,7 +81,7 @@ final class VersionGuess: Sendable {
   func wasWrong() async throws(ClientFailure) -> Bool {
     let seen = state.withLock { $0 }
     guard !seen.hasAnswered, !Task.isCancelled else { return false }
-    if seen.hasMissed { return true }
+    if state.withLock({ exchange(&$0.hasMissed, with: false) }) { return true }
     guard seen.hasFailed else { return false }
     try await awaitEarlyLog()
     if seen.earlyLog == nil, let log = try? await versions.log() { try decide(by: log) }

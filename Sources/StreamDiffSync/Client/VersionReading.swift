@@ -103,6 +103,11 @@ extension StreamDiffClient {
     let guess = VersionGuess(about: versions(of: keyspace), asksEarly: asksEarly)
     let reader = StreamDiffClient(.guessed(guess), of: self)
     defer { guess.cancel() }
+    // A deployment from a snapshot must not count a wrong guess as a failed round.
+    if connection.snapshot != nil {
+      guess.callBegins()
+      try await guess.awaitEarlyLog()
+    }
     do { return try await body(reader) } catch {
       guard try await guess.wasWrong() else { throw error }
       return try await body(reader)
