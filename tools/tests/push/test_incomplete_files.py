@@ -27,7 +27,7 @@ def source(tmp_path):
 def held(server, *arguments):
     """The files that a push lists."""
     done = run("push", *arguments, "--json", server=server, codes=(2,))
-    paths = [each["key"] for each in json.loads(done.stdout)["skipped"]]
+    paths = [each["path"] for each in json.loads(done.stdout)["skipped"]]
     assert all(f"\n  {path}: " in done.stderr for path in paths)
     return paths
 

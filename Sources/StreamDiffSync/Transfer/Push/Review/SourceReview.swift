@@ -106,7 +106,9 @@ final class SourceReview: Sendable {
       let exceptions = IgnoreExceptions(among: former.versions.options.exclude)
       facts.keptBack = await FileThreads.run { [patterns, source = former.source] in
         exceptions.keptBack(by: patterns) {
-          source.content.entries.filter { $0.kind != .directory }.map(\.path)
+          // The user may have created the ignore file only for the lines of a refusal.
+          source.content.entries.filter { $0.kind != .directory && $0.path != WalkSurvey.ignoreFile }.map(
+            \.path)
         }
       }
     }
