@@ -1,5 +1,6 @@
 """A pull follows no restored server, and `stable` once it exists. `CopyMachineTests` has the verdicts."""
 
+import hashlib
 import shutil
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
-from streamdiff_tools import run
+from streamdiff_tools import run, run_json
 
 
 def release(number):
@@ -69,6 +70,20 @@ def test_a_pull_passes_once_dest_has_nothing_to_lose(server, tmp_path, remedy):
         dest.mkdir()
     run("pull", dest, server=server)
     assert read_tree(dest) == release(2 if remedy == "push it back" else 1)
+
+
+def test_the_first_format_of_the_origin_keeps_its_meaning(server, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    push(server, tmp_path, 1)
+    dest = write_tree(tmp_path / "dest", release(2))
+    origin = tmp_path / f"state/streamdiff/pulls/{hashlib.sha256(bytes(dest.resolve())).hexdigest()}.origin"
+    origin.parent.mkdir(parents=True, mode=0o700)
+    scan = run_json("scan", server=server)
+    # The server has never had this epoch.
+    origin.write_text(f"default {scan['group_id']}-{'1' * 32} {scan['index']} 0 {'2' * 64}")
+    assert "--accept-loss" in run("pull", dest, server=server, codes=(5,)).stderr
+    root = run_json("pull", dest, "--accept-loss", server=server)["root"]
+    assert origin.read_text() == f"default {scan['history']} {scan['index']} 0 {root}"
 
 
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=str)
