@@ -71,10 +71,6 @@ final class CopyDriver: RoundDriver {
     try await round.startTransfer()
     update { [reader = round.reader] in $0.resolved(hasTarget: reader != nil, reader?.content) }
     guard let reader = round.reader else { return nil }
-    if job.mode == .single, let server = reader.server {
-      round.reader?.pushes = PushWaiter(
-        server, reader.keyspace, limit: job.options.wait, warn: job.observer.warn)
-    }
     try await PatternCheck.run(try round.options.exclusions(), in: job.destination)
     try TreeSwitcher.checkOrdinaryPull(to: job.destination, round.options)
     let pulled = try await round.read { [self] offer, pushState in

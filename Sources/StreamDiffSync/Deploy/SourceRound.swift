@@ -71,10 +71,14 @@ struct SourceRound: Sendable {
     return resolved.position
   }
 
-  /// Starts the transfer's time, and protects the files that the pull itself reads.
+  /// Starts the transfer's time, makes its sessions wait for a running push, and protects the files that the pull reads.
   mutating func startTransfer() async throws {
     guard let reader else { return }
     start = TransferStart(reader.client)
+    if let server = reader.server {
+      let pushes = PushWaiter(server, reader.keyspace, limit: options.wait, warn: job.observer.warn)
+      self.reader?.pushes = pushes
+    }
     options = try await options.inputKeeper.protect(
       in: job.destination, options, pulling: reader.keyspace, from: reader.client, job.observer)
   }

@@ -139,7 +139,7 @@ package struct VersionReader: Sendable {
   var tagState: TagState?
   var handshake: Handshake = Handshake()
   var pushes: PushWaiter?
-  /// Set if a running push can change what the reader finds.
+  /// Set if a running push can change what a single pull finds.
   var server: StreamDiffClient?
   /// Where the server stood at the latest session, if `resolve` has not told.
   var position: @Sendable () async throws -> SourcePosition? = { nil }
