@@ -204,7 +204,7 @@ def test_a_file_that_cannot_fit_is_refused_by_its_size(served):
     assert "disk.img has 1.1 TB" in served.publish(code=5).stderr
     assert served.name not in served.run("status").stdout
     assert "disk.img" in served.run("push", served.source, "--keyspace", served.name, code=1).stderr
-    served.run("pull", served.work / "copy", "--keyspace", served.name)
+    served.run("pull", served.work / "copy", "--keyspace", served.name, "--accept-loss")
     assert read_tree(served.work / "copy") == PAGES
 
 
