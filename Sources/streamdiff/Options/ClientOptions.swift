@@ -130,8 +130,12 @@ struct KeyspaceOptions: ParsableArguments {
   func worded(_ text: String) -> String {
     guard !isNamed else { return text }
     let absence = "the command names no keyspace"
-    return text.replacing("there is no keyspace \(KeyspaceName.default)", with: absence).replacing(
-      VersionRefusal.notVersioned.description(for: .default), with: "\(absence) that has versions")
+    let wordings: [(old: String, new: String)] = [
+      ("there is no keyspace \(KeyspaceName.default)", absence),
+      (" has no keyspace \(KeyspaceName.default)", ": \(absence)"),
+      (VersionRefusal.notVersioned.description(for: .default), "\(absence) that has versions"),
+    ]
+    return wordings.reduce(text) { $0.replacing($1.old, with: $1.new) }
   }
 
   /// For a command that overwrites a keyspace, or takes it over, without a source on its command line that shows which one
