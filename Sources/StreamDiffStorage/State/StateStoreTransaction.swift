@@ -194,7 +194,8 @@ public final class StateStoreTransaction: StateTransaction {
       let hash = TransactionOverlay.hash(key, keyspace.id)
       writtenKeys.insert(hash: hash, in: keyspace.id)
       value.withRawBytes { value in
-        if value.count <= TransactionOverlay.keptValueBytes {
+        if value.count <= TransactionOverlay.keptValueBytes || HistoryKey.isMetadata(key.bytes, in: keyspace)
+        {
           overlay.set(key, in: keyspace.id, hash: hash, to: record, keeping: value)
         } else if packs?.takes(key: key.bytes, valueBytes: value.count, in: keyspace) == true,
           let placed = offered?.place(of: value).map(record.with) ?? pieces?.add(value, record)

@@ -32,8 +32,8 @@ public struct KeyspacePosition: Hashable, Sendable {
 /// The store as the state machine sees it while it builds one batch. Reads include the batch's own changes. Others
 /// see the changes, and they become durable, only when the store commits the batch.
 ///
-/// `value(of:in:)` and `entries(in:from:below:limit:)` need not return a long value that the batch itself wrote. The state
-/// machine asks for none if each `Command.version` has a batch of its own.
+/// `value(of:in:)` and `entries(in:from:below:limit:)` need not return a long value that the batch itself wrote, unless
+/// `HistoryKey.isMetadata` holds for it. The state machine asks for no other if each `Command.version` has a batch of its own.
 public protocol StateTransaction: EntrySource {
   mutating func keyspace(named name: KeyspaceName) throws(StoreError) -> KeyspaceRecord?
 

@@ -130,6 +130,13 @@ package enum HistoryKey {
     unsafe key.byteCount == prefixBytes + Digest.byteCount && key.unsafeLoad(as: UInt8.self) == values[0]
   }
 
+  /// Whether a key is that of a history's state, its ledger, a version, the moves of a tag or a rollout.
+  package static func isMetadata(_ key: RawSpan, in keyspace: KeyspaceRecord) -> Bool {
+    guard key.byteCount > 0 else { return false }
+    let area: UInt8 = unsafe key.unsafeLoad(as: UInt8.self)
+    return (area <= versions[0] || 6...ledger[0] ~= area) && keyspace.name.historyOwner != nil
+  }
+
   /// The entry digest in a key that `value` has made; `nil` for all other keys.
   package static func digest(ofValueAt key: [UInt8]) -> Digest? {
     guard key.first == 4, key.count == prefixBytes + Digest.byteCount else { return nil }
