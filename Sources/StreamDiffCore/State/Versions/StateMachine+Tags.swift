@@ -22,7 +22,7 @@ extension StateMachine {
       from: versions.version(.tag(change.tag))?.number, to: target.number, index: index, note: change.note,
       isRollback: change.target == nil)
     try versioned.record(move, of: change.tag, from: versions, to: moved, in: &transaction, &hasher)
-    let isRollback = move.isRollback || move.isSkippingRollback
+    let isRollback: Bool = VersionLog.Move(move).withdraws
     if isRollback, let candidate = channel.rollout?.candidate, let root = candidate.root, root != target.root
     {
       var drop = VersionLog.Move(move)
