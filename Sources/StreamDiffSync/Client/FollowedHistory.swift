@@ -51,6 +51,7 @@ final class FollowedHistory: Sendable {
       .refused,
       "the server does not continue the history that this pull has followed to index \(request.minimumIndex.rawValue): "
         + "it may have been restored, rolled back or replaced. The destination may hold newer data and stays as it is: "
-        + "save or push that, then pull with --accept-loss to take the server's content", reason: .historyLost)
+        + "save or push that, then pull with --accept-loss to take the server's content", reason: .historyLost
+    )
   }
 }
