@@ -39,6 +39,7 @@ final class SnapshotReader: Sendable {
 
   /// Enough for the entries that a session has compared and not sent yet.
   private static let cachedBytes: Int = 32 << 20
+  private static let newLeasesPerCall: Int = 2
   /// A third of a lease.
   private static let renewalPeriod: Duration = .seconds(10)
 
@@ -88,12 +89,19 @@ final class SnapshotReader: Sendable {
 
   /// If the member that has granted the lease is gone, any other that has the snapshot takes over.
   func call(_ request: ContentRequest) async throws -> Answer {
-    do { return try await attempt(request) } catch let error as RPCError
-      where [.failedPrecondition, .notFound].contains(error.status.code)
-    {
-      _ = try await client.acquire(index)
-      return try await attempt(request)
+    for _ in 0..<Self.newLeasesPerCall {
+      do { return try await attempt(request) } catch  where Self.needsNewLease(after: error) {
+        client.connection.unpin()
+        _ = try await client.acquire(index)
+      }
     }
+    return try await attempt(request)
+  }
+
+  /// A call is invalid if it has left while another one was replacing the lease.
+  private static func needsNewLease(after error: any Error) -> Bool {
+    let codes: [GRPCStatusCode?] = [.failedPrecondition, .notFound, .invalidArgument]
+    return codes.contains((error as? RPCError)?.status.code) || ClientFailure(error).kind == .unreachable
   }
 
   private func attempt(_ request: ContentRequest) async throws -> Answer {
