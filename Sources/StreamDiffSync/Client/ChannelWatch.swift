@@ -32,14 +32,29 @@ extension StreamDiffClient {
         return try await ChannelWatch(versions: versions, channel: .stable, request: request).run(
           warn: warn, visit)
       }
+      var isChecked = false
       try await watch(request, warn: warn) { update in
-        // A version arrives as collapsed updates.
-        if update.isCollapsed, !update.events.isEmpty, try await versions.followsStable() {
+        // A version arrives as one collapsed update, which may take several messages.
+        let needsCheck = update.isCollapsed && !update.events.isEmpty && !isChecked
+        isChecked = update.hasMore && (isChecked || needsCheck)
+        if needsCheck, try await outlastingOutages({ try await versions.followsStable() }) {
           let problem = "keyspace \(keyspace) has got the channel stable, which readers now follow"
           throw ClientFailure(.failed, "\(problem): scan it, and watch again", reason: .historyLost)
         }
         try await visit(update)
       }
+    }
+  }
+}
+
+/// A watch that has begun waits for its servers as long as it takes, and so must the calls that it makes.
+private func outlastingOutages<Value: Sendable>(_ call: @Sendable () async throws -> Value) async throws
+  -> Value
+{
+  var backoff = Backoff.resume
+  while true {
+    do { return try await call() } catch let failure as ClientFailure where failure.cause == .outage {
+      try await backoff.wait()
     }
   }
 }
@@ -83,7 +98,7 @@ private struct ChannelWatch: Sendable {
       progress.group = update.group
       progress.epoch = update.epoch
       if shown == nil, request.after != .zero {
-        shown = try await version(at: request.after)
+        shown = try await outlastingOutages { try await version(at: request.after) }
         progress.index = shownIndex
         try await visit(progress)
       }
@@ -121,11 +136,7 @@ private struct ChannelWatch: Sendable {
     from: UInt64, to: UInt64, at index: LogIndex, like progress: WatchUpdate,
     _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws {
-    var pages: [VersionDiff] = []
-    do { try await versions.diff(from: "v\(from)", to: "v\(to)") { pages.append($0) } } catch {
-      throw error.kind == .failed ? lost(error.detail) : error
-    }
-    for page in pages {
+    for page in try await outlastingOutages({ try await difference(from: from, to: to) }) {
       let reader = versions.client.reader(of: page.to, in: keyspace)
       let changes = page.changes.map { change in
         VersionDiff.Change(
@@ -134,13 +145,22 @@ private struct ChannelWatch: Sendable {
       var rest = changes.filter { $0.key.starts(with: request.prefix) }[...]
       while !rest.isEmpty {
         var update = progress
-        update.events = try await events(of: Array(rest.prefix(Self.window)), at: index, from: reader)
+        let part = Array(rest.prefix(Self.window))
+        update.events = try await outlastingOutages { try await events(of: part, at: index, from: reader) }
         update.isCollapsed = true
         update.hasMore = true
         try await visit(update)
         rest = rest.dropFirst(Self.window)
       }
     }
+  }
+
+  private func difference(from: UInt64, to: UInt64) async throws(ClientFailure) -> [VersionDiff] {
+    var pages: [VersionDiff] = []
+    do { try await versions.diff(from: "v\(from)", to: "v\(to)") { pages.append($0) } } catch {
+      throw error.kind == .failed && error.cause != .outage ? lost(error.detail) : error
+    }
+    return pages
   }
 
   private func events(of changes: [VersionDiff.Change], at index: LogIndex, from reader: StreamDiffClient)

@@ -84,8 +84,10 @@ extension Connection {
       failure = ClientFailure(failure.kind, "\(failure.problem); \(advice(remedy, in: keyspace))")
     }
     var connection = self
-    connection.keyspace = KeyspaceOptions()
-    connection.keyspace?.given = keyspace.description
+    if connection.keyspace?.name != keyspace {
+      connection.keyspace = KeyspaceOptions()
+      connection.keyspace?.given = keyspace.description
+    }
     return Exit.because(of: failure, on: connection, json: json && printsJSON)
   }
 
