@@ -32,7 +32,6 @@ package final class RepositorySource: VersionSource {
     var isTagMissing: Bool = false
     /// Those of the choice that the latest round has read.
     var warnings: [String] = []
-    var unfinishedSince: ContinuousClock.Instant?
     /// Since when each poll has got an older head than `catalog`.
     var staleSince: ContinuousClock.Instant?
     var polls: Int = 0
@@ -138,7 +137,7 @@ package final class RepositorySource: VersionSource {
     }
     let position = SourcePosition.repository(
       head: FollowedHead(catalog, on: channel, after: followed).text)
-    guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
+    guard let choice = try await choose(in: catalog) else { return (nil, position) }
     let stored = state.withLock { state in
       let stored = state.pull.open(choice, reusing: state.opened?.keyspace.reusableContent, since: counts)
       (state.opened, state.announced) = ((stored, counts), Content(choice))
@@ -223,7 +222,6 @@ package final class RepositorySource: VersionSource {
       {
         needsRound = true
       }
-      if let choice, waits(for: choice) { return .complete }
       let content = choice.map(Content.init)
       let isNew = state.withLock { exchange(&$0.announced, with: content) } != content
       if exchange(&needsRound, with: false) || isNew {
@@ -338,22 +336,5 @@ package final class RepositorySource: VersionSource {
     following.news.update { $0.followed.observe(target, at: LogIndex(catalog.head.generation)) }
     if choice == nil, state.withLock({ $0.announced.take() }) != nil { following.requestRound() }
     return choice
-  }
-
-  /// Whether to wait for a later version, because a backup has caught a push halfway. An atomic pull refuses that anyway.
-  private func waits(for choice: RepositoryPull.Choice) -> Bool {
-    guard let following, choice.hasUnfinishedPush, following.options.deployment == nil,
-      following.options.wait > .zero
-    else {
-      state.withLock { $0.unfinishedSince = nil }
-      return false
-    }
-    let limit = following.options.wait
-    if let since = state.withLock(\.unfinishedSince) { return .now < since + limit }
-    state.withLock { $0.unfinishedSince = .now }
-    following.warn(
-      "keyspace \(choice.keyspace.name) has an unfinished push: waiting up to \(TimeSpan(limit)) for a later version"
-    )
-    return true
   }
 }

@@ -153,6 +153,14 @@ def test_a_backup_holds_stable_and_the_withdrawals(server, tmp_path):
         assert (tmp_path / "copy/page").read_text() == page
 
 
+def test_a_first_preview_passes_the_deletion_guard_only_without_stable(fleet):
+    many = {f"docs/{number}": b"%d" % number for number in range(30)}
+    fleet.verb("publish", write_tree(fleet.work / "docs", many), "app:pr-1")
+    fleet.publish("small", to="app:pr-2")
+    fleet.verb("publish", fleet.work / "docs", "app")
+    assert "--delete-anyway" in fleet.publish("smaller", to="app:pr-3", code=5).stderr
+
+
 def test_previews_give_way_before_the_releases(fleet):
     for number in range(1, 4):
         fleet.publish(f"release {number}")
