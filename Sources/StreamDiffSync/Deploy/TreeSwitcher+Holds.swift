@@ -88,20 +88,18 @@ extension TreeSwitcher {
 
   /// Refuses a live tree that has data of its own at a shared path, or has lost a shared directory. Blocks.
   func checkSharedLinks(in deployment: Deployment) throws {
-    let lifts = deployment.incoming?.knownLifts ?? HoldLifts()
-    do { try checkSharedLinks(lifts) } catch {
-      guard goesBack else {
-        throw error.code == .refused ? ClientFailure(error).caused(by: .switchHeld) : ClientFailure(error)
-      }
+    if isReturn, (try? SharedLinks.check(local.shared, in: path)) == nil {
       observer.warn(
-        "the failed version has its own data at a shared path, which stays in its tree and is set aside with it"
-      )
+        "the live tree has its own data at a shared path, which stays there and is set aside with it")
+    }
+    do { try checkSharedLinks(deployment.incoming?.knownLifts ?? HoldLifts()) } catch {
+      throw error.code == .refused ? ClientFailure(error).caused(by: .switchHeld) : ClientFailure(error)
     }
   }
 
   /// Reads the publisher's lifts if `checkSharedLinks` needs them.
   func loadLiftsForSharedLinks(of incoming: IncomingVersion) async throws {
-    guard !goesBack, arrival != .repair, !local.shared.isEmpty else { return }
+    guard arrival == .new, !local.shared.isEmpty else { return }
     if await FileThreads.run({ (try? checkSharedLinks(HoldLifts())) == nil }) {
       _ = try await incoming.lifts()
     }
@@ -109,10 +107,11 @@ extension TreeSwitcher {
 
   /// Blocks.
   func checkSharedLinks(_ lifts: HoldLifts) throws(FileError) {
+    guard !isReturn else { return }
     for entry in local.shared where !lifts.leaves(ApplicationFile(database: entry.path)) {
       do throws(FileError) {
         try SharedLinks.check([entry], in: path)
-        if !isReturn { try SharedLinks.checkPresence(of: entry, in: path) }
+        try SharedLinks.checkPresence(of: entry, in: path)
       } catch {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error

@@ -55,12 +55,7 @@ extension TreeSwitcher {
     await FileThreads.run {
       let current = deployment.current
       let kept = (try? deployment.deployedTrees())?.filter { $0 != current && $0.matches(root) }
-      guard let version = kept?.compactMap(\.version).min() else { return nil }
-      // Data at a path that has never been shared is the operator's to move.
-      let linked = SharedLinks.remembered(at: path).compactMap { try? LocalPaths.Shared($0).path }
-      let unlinked = local.shared.filter { !linked.contains($0.path) }
-      guard (try? SharedLinks.check(unlinked, in: path)) != nil else { return nil }
-      return version
+      return kept?.compactMap(\.version).min()
     }
   }
 

@@ -34,7 +34,7 @@ extension TreeSwitcher {
   /// Deletes the expendable files that exceed their share of the disk.
   private func trimLeftovers(in deployment: Deployment) async {
     let found = await FileThreads.run { () -> (SetAsideFiles, [Int])? in
-      let estimate = SetAsideFiles.estimate(ofExpendableIn: deployment.root, local)
+      let estimate = SetAsideFiles.estimate(in: deployment.root, local) { isExpendable in isExpendable }
       guard let budget = SetAsideBudget(of: deployment.root), !budget.deletions(among: estimate).isEmpty
       else {
         return nil

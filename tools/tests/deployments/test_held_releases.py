@@ -105,13 +105,17 @@ def test_a_database_that_appears_just_before_the_switch_holds_it(once):
 
 @kinds("deploy", "pull", "repository")
 def test_content_that_the_machine_has_run_passes_under_any_number(once):
-    once.flags += ["--keep=1"]
+    once.flags += ["--keep=1", "--shared=settings.json", "--shared=volume"]
     for number in (1, 2, 3):
         pull(once, number)
+    (once.dest / "shared/volume").rmdir()
+    (once.current / "settings.json").unlink()
+    (once.current / "settings.json").write_bytes(b"replaced the link")
     orders = make_database(once.current / "orders.db")
     write_tree(once.current, {f"uploads/{number}": b"%d" % number for number in range(20)})
     pull(once, 1)
-    assert read_tree(once.current) == release(1) and orders in read_tree(once.dest / "set-aside").values()
+    assert read_tree(once.current) == release(1)
+    assert {orders, b"replaced the link"} <= set(read_tree(once.dest / "set-aside").values())
 
 
 def test_an_excluded_database_holds_only_the_next_version(follower, server):

@@ -7,7 +7,7 @@ import StreamDiffCore
 struct FilesInUse: Sendable {
   static let journals: [String] = SQLiteLog.suffixes
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]
-  private static let header: [UInt8] = Array("SQLite format 3\0".utf8)
+  private static let header: [UInt8] = SQLiteLog.databaseHeader
 
   /// The SQLite databases that are locked or have a journal.
   private(set) var activeDatabases: [[UInt8]] = []

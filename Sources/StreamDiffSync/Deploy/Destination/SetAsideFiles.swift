@@ -15,22 +15,6 @@ struct SetAsideFiles: Sendable {
     findDatabases(in: root)
   }
 
-  /// As `init(expendableIn:_:)`, but quick: it makes no system call for other files, and also counts those below mounts.
-  static func estimate(ofExpendableIn root: RootedDirectory, _ local: LocalPaths) -> [ApplicationFile] {
-    var files: [ApplicationFile] = []
-    for folder in UnversionedFiles(root: root).folders {
-      let remains = try? RootedDirectory(
-        opening: TreeLocation(directory: "\(root.name)/\(PathText.string(folder))"))
-      remains?.forEachFile(skipping: Exclusions.none.contains, where: { isExpendable($0, local) }) {
-        path, status in
-        var file = ApplicationFile(path, bytes: status.ownBytes)
-        file.isExpendable = true
-        files.append(file)
-      }
-    }
-    return files
-  }
-
   /// Also lists the excluded files that are set aside, and what programs have added to the trees. None of those is expendable.
   init(allIn deployment: Deployment, _ local: LocalPaths) {
     let root = deployment.root
@@ -49,7 +33,29 @@ struct SetAsideFiles: Sendable {
     findDatabases(in: root)
   }
 
-  static func isExpendable(_ path: [UInt8], _ local: LocalPaths) -> Bool {
+  /// Lists quickly, and changes nothing. It also counts the files below mounts, and makes no system call for unwanted ones.
+  /// - Parameter isWanted: takes whether a file is expendable.
+  static func estimate(in root: RootedDirectory, _ local: LocalPaths, where isWanted: (Bool) -> Bool)
+    -> [ApplicationFile]
+  {
+    var files: [ApplicationFile] = []
+    let unversioned = UnversionedFiles(root: root).folders
+    for folder in unversioned + SetAside(root: root).folders {
+      let place = TreeLocation(directory: "\(root.name)/\(PathText.string(folder))")
+      let hasExpendable = unversioned.contains(folder)
+      let isSpare = { (path: [UInt8]) in hasExpendable && isExpendable(path, local) }
+      let remains = try? RootedDirectory(opening: place)
+      remains?.forEachFile(skipping: Exclusions.none.contains, where: { isWanted(isSpare($0)) }) {
+        path, status in
+        var file = ApplicationFile(path, bytes: status.ownBytes)
+        file.isExpendable = isSpare(path)
+        if isWanted(file.isExpendable) { files.append(file) }
+      }
+    }
+    return files
+  }
+
+  private static func isExpendable(_ path: [UInt8], _ local: LocalPaths) -> Bool {
     local.isDisposable(path) || FileNaming.isLog(path)
   }
 
@@ -124,7 +130,7 @@ struct SetAsideFiles: Sendable {
 
 extension stat {
   /// The allocated bytes, divided among the file's names.
-  var ownBytes: Int { Int(st_blocks) * 512 / max(Int(st_nlink), 1) }
+  fileprivate var ownBytes: Int { Int(st_blocks) * 512 / max(Int(st_nlink), 1) }
 }
 
 extension SetAsideBudget {

@@ -21,17 +21,7 @@ struct WarningSurvey: Sendable {
       guard let root = try? RootedDirectory(opening: TreeLocation(directory: path)),
         let budget = SetAsideBudget(of: root), budget.isHalfFull
       else { return nil }
-      var files: [ApplicationFile] = []
-      let unversioned = UnversionedFiles(root: root).folders
-      for folder in unversioned + SetAside(root: root).folders {
-        let remains = try? RootedDirectory(
-          opening: TreeLocation(directory: "\(path)/\(PathText.string(folder))"))
-        let hasExpendable = unversioned.contains(folder)
-        remains?.forEachFile(skipping: { hasExpendable && SetAsideFiles.isExpendable($0, local) }) {
-          file, status in
-          files.append(ApplicationFile(file, bytes: status.ownBytes))
-        }
-      }
+      let files = SetAsideFiles.estimate(in: root, local) { isExpendable in !isExpendable }
       guard budget.isLow(beside: files.reduce(.zero) { $0 + $1.space }) else { return nil }
       return MachineWarning(.lowSpace, files: FileHold.largestPaths(of: files))
     }
