@@ -88,6 +88,15 @@ package struct ChannelRestore {
     return steps
   }
 
+  /// Whether a restore of the standing channels has anything to do.
+  func movesChannels() async throws -> Bool {
+    guard let history = backup.history else { return false }
+    let live: VersionLog = try await liveLog() ?? VersionLog()
+    return RestorePlan(of: history, .standing, over: live).channels.contains {
+      ChannelPosition(of: $0.name, in: live).current?.root != $0.version.root
+    }
+  }
+
   /// - Returns: `nil` if the keyspace does not exist.
   private func liveLog() async throws -> VersionLog? {
     do { return try await server.versions.log() } catch {
@@ -213,6 +222,39 @@ package struct ChannelRestore {
       .publish(via: nil), on: step.target, source: step.source, options: step.options, client: server.client,
       observer: observer
     ).run()
+  }
+
+  // MARK: Without stable
+
+  /// The backup's newest version, if readers get the newest one. It must follow the channels, whose releases replace it.
+  /// - Throws: the refusal of the deletion guard.
+  package func newestForReaders(_ options: ReleaseOptions) async throws -> TransferLocation? {
+    guard let history = backup.history, history.defaultVersion == .newest else { return nil }
+    let live: VersionLog? = try await liveLog()
+    guard live?.defaultVersion ?? .newest == .newest else { return nil }
+    let content = try await backup.sources(of: [history.head], observer: observer)[0]
+    let source = TransferLocation.backup(content, name: "\(history.head.number) of \(backup.name)")
+    // A tagged version passes the guard of its channel, and an interrupted restore has left one of the backup's versions.
+    let isKnown: Bool = history.versions.contains { $0.root == live?.head?.root }
+    guard live != nil, !options.deletesAnyway, history.head.tags.isEmpty, !isKnown else { return source }
+    let plan = try await server.client.push(
+      source, to: server.keyspace, options: PushOptions(isDryRun: true), observer: observer)
+    if let refusal = plan.refusal {
+      throw refusal.preceded(by: "nothing was restored; in the newest version, ")
+    }
+    return source
+  }
+
+  package func publish(newest source: TransferLocation, message: String?) async throws {
+    var options = PushOptions(deletions: .allowed)
+    options.isAtomic = true
+    options.message = message ?? "restored \(source.name)"
+    let result = try await server.client.push(
+      source, to: server.keyspace, options: options, observer: observer)
+    guard result.isComplete, let version = result.version else {
+      throw ClientFailure(.failed, "\(source.name) has not arrived whole: run this command again")
+    }
+    if version.isNew { observer.warn("published \(source.name) as v\(version.number), the newest version") }
   }
 }
 

@@ -3,8 +3,8 @@ public import StreamDiffCore
 extension StreamDiffClient {
   /// Makes a keyspace equal to what it was in a snapshot, with the rules and guards of a push. Only what differs travels.
   ///
-  /// If the keyspace had the channel `stable`, this brings its channels back as new versions, and returns the result for
-  /// `stable`. It does not wait for machines, and of `options` it takes only `deletions`, `isDryRun` and `message`.
+  /// Its channels come back as new versions, without a wait for their machines. If one of them is `stable`, the result is that
+  /// channel's, and of `options` only `deletions`, `isDryRun` and `message` apply.
   public func rollback(
     _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions = PushOptions()
   ) async throws(ClientFailure) -> PushResult {
@@ -27,18 +27,31 @@ extension StreamDiffClient {
     do {
       let result: PushResult = try await withKeyspace(original, ofSnapshot: index, observer: observer) {
         saved in
-        guard saved.channels.history?.defaultVersion == .stable else {
-          return try await pushNewest(of: saved, to: keyspace, options, observer)
-        }
-        guard options.deletions != .none, options.exclude.isEmpty else {
-          throw ClientFailure(
-            .refused,
-            "a channel comes back only as a whole, so no entry of \(keyspace) can be kept: \(advice(nil, []))"
-          )
-        }
         let restore = ChannelRestore(
           from: saved.channels, to: keyspace, on: self, observer: observer, advice: advice)
-        return try await rollBackChannels(of: keyspace, with: restore, options, observer)
+        let isWhole: Bool = options.deletions != .none && options.exclude.isEmpty
+        if saved.channels.history?.defaultVersion == .stable {
+          guard isWhole else {
+            throw ClientFailure(
+              .refused,
+              "a channel comes back only as a whole, so no entry of \(keyspace) can be kept: \(advice(nil, []))"
+            )
+          }
+          return try await rollBackChannels(of: keyspace, with: restore, options, observer)
+        }
+        guard isWhole, try await restore.movesChannels() else {
+          return try await pushNewest(of: saved, to: keyspace, options, observer)
+        }
+        // Readers get the newest version, so it comes last, but passes the guard first.
+        var last = options
+        last.isDryRun = true
+        let plan = try await pushNewest(of: saved, to: keyspace, last, observer)
+        if let refusal = plan.refusal, !options.isDryRun { throw refusal }
+        _ = try await rollBackChannels(of: keyspace, with: restore, options, observer)
+        guard !options.isDryRun else { return plan }
+        last = options
+        last.deletions = .allowed
+        return try await pushNewest(of: saved, to: keyspace, last, observer)
       }
       if result.version != nil, !options.isDryRun { await clearSavedPatches(of: keyspace, observer) }
       return result

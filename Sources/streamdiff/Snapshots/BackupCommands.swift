@@ -143,8 +143,8 @@ extension Snapshot {
     static let configuration = Snapshot.command(
       "rollback",
       "Make a keyspace equal to what it was in a snapshot.",
-      "Only what differs travels and is written, with the deletion guard of `push`. If the keyspace had the channel stable, "
-        + "its channels come back as with `streamdiff restore --no-wait`.",
+      "Only what differs travels and is written, with the deletion guard of `push`. "
+        + "The keyspace's channels come back as with `streamdiff restore --no-wait`.",
       example: "rollback 1042 --keyspace users --dry-run")
 
     @OptionGroup var server: ServerOptions

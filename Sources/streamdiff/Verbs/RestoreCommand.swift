@@ -143,6 +143,7 @@ struct RestoreCommand: AsyncParsableCommand {
     if let channel = target.channel { scope = .channel(channel) }
     let steps = try await restore.steps(
       for: scope, approving: approved, options, isDryRun: dryRun, orElse: alternative)
+    let newest = target.channel == nil ? try await restore.newestForReaders(options) : nil
     var incomplete: (any Error)?
     for step in steps {
       if dryRun, !connection.json { Output.print("channel \(step.target.channel):") }
@@ -155,6 +156,7 @@ struct RestoreCommand: AsyncParsableCommand {
         incomplete = incomplete ?? error
       }
     }
+    if let newest, !dryRun { try await restore.publish(newest: newest, message: message) }
     if let incomplete { throw incomplete }
   }
 }

@@ -184,6 +184,21 @@ def test_a_backup_without_stable_gives_no_other_version_in_its_place(server, tmp
     assert "was removed" in run("get", "page", "--keyspace=app", server=server, codes=(5,)).stderr
 
 
+@pytest.mark.parametrize(
+    "kind, words", [("export", "restore {} app"), ("snapshot", "snapshot rollback {} --keyspace=app")]
+)
+def test_a_keyspace_that_never_had_stable_ends_with_its_newest_version(server, tmp_path, kind, words):
+    for name, flags in (("tagged", ["--tag=first"]), ("newest", [])):
+        source = write_tree(tmp_path / name, files(name))
+        run("push", source, "--atomic", "--keyspace=app", *flags, server=server)
+    backup = back_up(server, tmp_path, kind)
+    run("drop", "app", "--yes", server=server)
+    for _ in range(2):
+        run(*words.format(backup).split(), server=server)
+        assert (page(server), page(server, "app:first")) == ("newest", "tagged")
+    assert len(run_json("version", "log", "app", server=server)["versions"]) == 2
+
+
 def test_a_refusal_names_the_token_that_works(tmp_path):
     with InitializedServer(tmp_path) as server:
         server.operate("publish", write_tree(tmp_path / "source", {"page": b"good"}), "app")
