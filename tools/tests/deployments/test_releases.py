@@ -70,9 +70,9 @@ def test_a_rollback_wins_over_a_job_that_is_uploading(fleet, server):
     assert [(each["version"], each["moved"]) for each in job.lines()] == [(3, False)]
     assert (stable(), retained()) == (1, [3, 2, 1])
     (fleet.site / "video").unlink()
-    assert "Checkout fails" in fleet.publish("two", code=5).stderr
-    warning = fleet.publish("two", "--allow=withdrawn").stderr
-    assert "was withdrawn from stable by" in warning and "Checkout fails" in warning and stable() == 4
+    refusal = fleet.publish("two", code=5).stderr
+    assert "was withdrawn from stable by" in refusal and "Checkout fails" in refusal
+    assert "withdrawn" not in fleet.publish("two", "--allow=withdrawn").stderr and stable() == 4
 
 
 @pytest.mark.parametrize(("is_withdrawn", "expected"), [(False, (0, 3)), (True, (5, 1))])

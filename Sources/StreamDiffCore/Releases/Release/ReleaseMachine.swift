@@ -246,11 +246,8 @@ package struct ReleaseMachine: Sendable {
     stage.keepsContent = position.current?.root == version.root
     stage.unretained = plan?.unretained
     stage.rollback = rollback
-    // The push may have made the server forget the withdrawn version.
-    stage.withdrawal = position.withdrawal(of: version.root) ?? start[channel]?.withdrawal(of: version.root)
-    // Repeating a rollout is the way to try a failed candidate again.
-    let hasFailed = position.drop(of: version.root) != nil && position.rollout?.halt?.cause != .rollback
-    if pacing != nil, hasFailed { stage.withdrawal = nil }
+    // `publish` has refused such content, or its user has allowed it by name.
+    if !goal.pushes { stage.withdrawal = position.withdrawal(of: version.root) }
     if position.current == nil { stage.followedInstead = reports?.followedChannels(insteadOf: channel) ?? [] }
     self.stage = stage
     return continuePlan()
