@@ -102,7 +102,7 @@ def test_removing_stable_or_the_keyspace_needs_consent_and_raises_an_alarm(fleet
 
     assert "web-1" in command("version", "untag", "site", "stable", "--yes").stderr
     said = command("health", "site", code=1).stdout
-    assert "stable: the channel was removed" in said and "streamdiff publish SOURCE site:stable" in said
+    assert "stable: the channel was removed" in said and said.count("streamdiff publish SOURCE site:stable") == 1
     command("health", "site:pr-1")
     await_event(hook, "removal", "site:stable was removed by ")
     fleet.publish("one")

@@ -144,7 +144,10 @@ package struct ChannelOverview: Sendable {
 
   package func waysOut(of channel: Channel) -> [WayOut] { channelWays(of: [channel]) }
 
-  private func waysOut(among channels: [Channel]) -> [WayOut] { channelWays(of: channels) + verdict.waysOut }
+  private func waysOut(among channels: [Channel]) -> [WayOut] {
+    let ways: [WayOut] = channelWays(of: channels)
+    return ways + verdict.waysOut.filter { !ways.contains($0) }
+  }
 
   /// A fix comes last, because machines that still need a command are more urgent.
   private func channelWays(of channels: [Channel]) -> [WayOut] {

@@ -58,7 +58,7 @@ package struct FleetVerdict: Hashable, Sendable {
   package var waysOut: [WayOut] {
     problems.compactMap { problem in
       switch problem.kind {
-      case .removed: WayOut("To create it again", .publish(.stable, batch: nil, bake: .zero))
+      case .removed: WayOut("To create the channel", .publish(.stable, batch: nil, bake: .zero))
       case .mirrorLag: WayOut("To catch up", .restartMirror)
       case .incompleteList: WayOut("To check the servers", .checkGroup)
       default: nil
