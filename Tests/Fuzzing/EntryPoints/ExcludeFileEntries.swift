@@ -45,7 +45,9 @@ extension EntryPoints {
     seen.note("\(verdicts)")
     guard SecretFile.isKey(input) else { return }
     try require(!verdicts.contains(false), "a name hides a key")
-    try require(input.first.map(SecretFile.mayBeginKey) == true, "a scan would skip the key")
+    try require(
+      input.count > SecretFile.maximumBytes || SecretFile.mayBeKey(input.span.bytes),
+      "a scan would skip the key")
   }
 
   /// Takes the paths of `--path` as parts, and a path of the keyspace as the last one.

@@ -14,6 +14,7 @@ SECRETS = {
     ".env.production": b"KEY=1",
     ".npmrc": b"//registry.example.com/:_authToken=1\n",
     "docs/notes #1 [old].txt": KEY + b"1",
+    "tls/exported": b"Bag Attributes\n" + KEY.replace(b"bm90", b"bm90" * 16),
     "tls/server.pem": b"Bag Attributes\n" + KEY,
 }
 HARMLESS = {

@@ -111,7 +111,7 @@ package struct ReleaseReview: Sendable {
     default: return nil
     }
     return ReleaseFinding(.lostIndexPage, paths: [SourceFacts.indexPage]) {
-      "the top \($0) of \(former.version.name) \(problem): check that SOURCE is the site's own directory, and that the "
+      "the top \($0) \(problem), unlike in \(former.version.name): check that SOURCE is the site's own directory, and that the "
         + "build has succeeded"
     }
   }
@@ -141,7 +141,7 @@ package struct ReleaseReview: Sendable {
     let known = facts.modes.privateSample.filter { before($0) != nil }
     let lost = known.filter { before($0)?.isPrivate == false }
     let estimate = facts.modes.privateFiles.count * lost.count / max(1, known.count)
-    let remedy = "run \(chmod("a+rX")), or build with umask 022"
+    let remedy = "build with umask 022, or run \(chmod("a+rX")), which also opens the excluded files"
     if 2 * estimate > facts.modes.files {
       let examples = Array(lost.prefix(ReleaseFinding.maximumPaths))
       return ReleaseFinding(.lostReadPermission, paths: examples, count: estimate) {

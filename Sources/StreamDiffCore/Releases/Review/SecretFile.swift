@@ -17,6 +17,8 @@ package enum SecretFile {
   /// No more of a file is examined.
   package static let maximumBytes: Int = PrivateKeyFile.maximumBytes
 
+  /// The most text before a key in a file that has no name of a key.
+  private static let preambleBytes: Int = 1024
   private static let slash: UInt8 = UInt8(ascii: "/")
   private static let dot: UInt8 = UInt8(ascii: ".")
   private static let rules: [Rule] = [
@@ -63,20 +65,39 @@ package enum SecretFile {
     return PrivateKeyFile.holdsKey(content, named: ends(name, with: Array(".key".utf8)) ? [] : Array(name))
   }
 
-  /// Whether a file with this first byte is worth a call of `isKey`.
-  package static func mayBeginKey(_ byte: UInt8) -> Bool {
-    byte == UInt8(ascii: "-") || byte == UInt8(ascii: "P") || byte == UInt8(ascii: "{")
+  /// Whether a file is worth a call of `isKey`. It looks at only every fourth byte, which cannot miss five dashes.
+  package static func mayBeKey(_ content: RawSpan) -> Bool {
+    guard content.byteCount >= 2, content.byteCount <= maximumBytes else { return false }
+    let first = unsafe content.unsafeLoad(as: UInt8.self)
+    if first == UInt8(ascii: "P") || first == UInt8(ascii: "{") { return true }
+    for offset in stride(from: 0, to: min(content.byteCount - 1, preambleBytes + 4), by: 4)
+    where unsafe content.unsafeLoadUnaligned(fromByteOffset: offset, as: UInt16.self) == 0x2d2d {
+      return true
+    }
+    return false
   }
 
   /// Whether a file is a private key, whatever its name is: in PEM, of PuTTY, or of a Google service account. A text that
-  /// only quotes a key is none.
+  /// only quotes the label of a key is none.
   package static func isKey(_ content: [UInt8]) -> Bool {
     if content.starts(with: "-----BEGIN ".utf8) { return PrivateKeyFile.holdsKey(content, named: []) }
+    if hasKeyAfterPreamble(content) { return true }
     if content.starts(with: "PuTTY-User-Key-File-".utf8) { return true }
     guard content.first == UInt8(ascii: "{") else { return false }
     let account = Array("\"service_account\"".utf8)
     let isAccount = content.indices.prefix(24).contains { content[$0...].starts(with: account) }
     return isAccount && content.firstRange(of: Array("PRIVATE KEY-----".utf8)) != nil
+  }
+
+  /// Whether a label of a private key and a full line of digits follow a comment, such as that of `openssl pkcs12`.
+  private static func hasKeyAfterPreamble(_ content: [UInt8]) -> Bool {
+    let lines = content.prefix(preambleBytes + 128).split {
+      $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r")
+    }
+    return zip(lines, lines.dropFirst()).contains { label, digits in
+      label.startIndex < preambleBytes && label.starts(with: "-----BEGIN ".utf8) && digits.count >= 64
+        && label.reversed().starts(with: "PRIVATE KEY-----".utf8.reversed())
+    }
   }
 
   private static func rule(for path: [UInt8]) -> Rule? {

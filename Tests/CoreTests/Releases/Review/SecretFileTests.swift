@@ -15,6 +15,7 @@ import Testing
     (".npmrc", "always-auth=true\n_authToken=\n", false), (".pypirc", "[pypi]\npassword: abc", true),
     (".docker/config.json", #"{"auths":{"a":{"auth":"YTpi"}}}"#, true),
     (".docker/config.json", #"{"auths":{"a":{"auth":""}}}"#, false), ("config.json", #"{"auth":"a"}"#, false),
+    ("tls.txt", "# a\n-----BEGIN PRIVATE KEY-----\n" + String(repeating: "A", count: 64), true),
     ("id_ed25519", key, true), ("notes.txt", key, true), ("both.pem", "subject=a\n" + key, true),
     ("test.py", "KEY = '''\n" + key, false), ("id_rsa.pub", "ssh-rsa AAAA", false),
     ("talk.key", "slides", false),

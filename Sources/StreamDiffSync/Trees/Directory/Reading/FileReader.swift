@@ -92,7 +92,7 @@ struct FileReader: ~Copyable {
   /// - Throws: an error that ends the scan, if this part of a file has one of the location's secrets.
   func refuseSecrets(in part: UnsafeMutableRawBufferPointer, of opened: OpenedEntry) throws(FileError) {
     guard let secrets = tree.secrets else { return }
-    if opened.bytes <= UInt64(SecretFile.maximumBytes), part.first.map(SecretFile.mayBeginKey) == true,
+    if opened.bytes == UInt64(part.count), SecretFile.mayBeKey(UnsafeRawBufferPointer(part).bytes),
       SecretFile.isKey(Array(part))
     {
       keys.paths.insert(opened.entry.path)
