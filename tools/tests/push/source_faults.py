@@ -156,7 +156,7 @@ def directories(server, work):
                 f"{where}: a directory stayed",
             )
             del old["was/inside"]
-            run("pull", work / f"{name}-held", "--keyspace", name, server=server)
+            run("pull", work / f"{name}-held", "--keyspace", name, "--accept-loss", "--wait=0s", server=server)
             held = read_tree(work / f"{name}-held")
             for key, content in old.items():
                 fitting = [new[key]] if key == "other" else [content, new.get(key, content)]
