@@ -124,7 +124,7 @@ def test_a_refused_move_leaves_the_tag(server, tmp_path):
         ("version tag v1 stable --if-version v1", 64, "need --move"),
         ("version tag v1 stable --move --if-version 1", 64, "such as v11"),
         ("push . --move", 64, "--move needs --tag"),
-        ("pull copy --follow --at 12", 64, "only a tag can move"),
+        ("pull copy --follow --at 12", 64, "a tag or @newest: only those can move"),
         ("pull copy --follow --at stable --keyspace typo", 1, "--wait-for-keyspace"),
     ],
 )
