@@ -30,7 +30,9 @@ extension ServerSource {
       search.isFound || search.checkedVersion ?? 0 > 0 ? search.isFound : nil
     }
     guard !isFound else { return }
-    let probe = Following(following.options) { _ in }
+    var quiet = Following(following.options) { _ in }
+    quiet.heartbeats = following.heartbeats.map { (interval: $0.interval, reporter: nil) }
+    let probe = quiet
     let source = ServerSource(client, keyspace, at: .stable, following: probe)
     try await runUntilFirstEnds([
       { try await source.watch(probe) },
