@@ -69,8 +69,8 @@ def held_round(source, target, work, delta):
 
 @pytest.mark.quick
 def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target, tmp_path):
-    first = push(server, tmp_path, {"a": "1"}, "--atomic")["root"]
-    assert "--atomic" in run(*mirror_command(server, target), codes=(0,)).stderr
+    first = push(server, tmp_path, {"a": "1"})["root"]
+    assert mirror(server, target)["version"] is None
     assert keyspace(target)["root"] == first
     assert mirror(server, target, "--atomic")["version"] == 1
     for value in "23":
@@ -79,6 +79,12 @@ def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target,
     assert done.stderr == "" and "version v2" in done.stdout
     assert mirror(server, target)["version"] == 2
     assert roots(target) == [first, last]
+
+
+def test_a_versioned_source_gets_a_versioned_target(server, target, tmp_path):
+    root = push(server, tmp_path, {"a": "1"}, "--atomic")["root"]
+    assert mirror(server, target)["version"] == 1
+    assert roots(target) == [root]
 
 
 def test_a_refused_first_copy_leaves_the_target_ordinary(server, target, tmp_path):
