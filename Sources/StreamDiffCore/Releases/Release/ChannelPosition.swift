@@ -153,8 +153,3 @@ package struct ChannelPosition: Sendable {
     return nil
   }
 }
-
-extension VersionLog.Move {
-  /// Any move to a lower number counts as a rollback, whichever command has made it.
-  package var withdraws: Bool { isRollback || to < from ?? 0 }
-}

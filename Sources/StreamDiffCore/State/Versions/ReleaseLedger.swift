@@ -86,14 +86,13 @@ package struct ReleaseLedger: Hashable, Sendable {
     let named: [UInt64] = Set(moves.map(\.to) + moves.compactMap(\.from)).sorted()
     var namedSince: Set<Digest> = []
     for move in moves {
-      let destination: Digest? = roots[move.to]
-      if let destination { namedSince.insert(destination) }
+      // A forgotten version may have had the content that this move or an earlier one has left.
+      guard let destination = roots[move.to] else { break }
+      namedSince.insert(destination)
       for number in named where move.to < number && number <= move.from ?? 0 {
         guard let root = roots[number], !namedSince.contains(root) else { continue }
         if withdrawal(of: root, from: channel) == nil { add(Withdrawal(of: root, from: channel, by: move)) }
       }
-      // A forgotten version may have brought back what an earlier move has withdrawn.
-      if destination == nil { break }
     }
     if let current = moves.first.flatMap({ roots[$0.to] }) { clearWithdrawal(of: current, from: channel) }
   }

@@ -77,6 +77,9 @@ public struct VersionLog: Hashable, Sendable {
       index = move.index
     }
 
+    /// Any move to a lower number counts as a rollback, whichever command has made it.
+    package var withdraws: Bool { isRollback || to < from ?? 0 }
+
     package static func == (left: Self, right: Self) -> Bool {
       (left.from, left.to, left.time, left.writer, left.message, left.isRollback)
         == (right.from, right.to, right.time, right.writer, right.message, right.isRollback)

@@ -127,8 +127,9 @@ struct LedgerTests {
   @Test("releases from before the recorded moves still count")
   func longHistory() throws {
     try raise()
+    try release([1])
     try state.apply(.keep(40))
-    try release(1...38)
+    try release(2...38)
     try release(39...45, on: preview)
     #expect(try state.retained() == Array(1...38) + [44, 45])
   }
@@ -158,7 +159,8 @@ struct LedgerTests {
     var contents: [UInt64: UInt8] = [:]
     var expected: Set<UInt8> = []
     try raise()
-    try state.apply(.keep(2))
+    try state.push([:])
+    try state.apply(.keep(2 + 2 * Int(seed % 5)))
     for _ in 0..<80 {
       let before = try state.versions().version(.tag(.stable))?.number.rawValue
       if before != nil, Int.random(in: 0..<3, using: &random) == 0 {
