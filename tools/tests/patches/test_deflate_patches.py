@@ -75,7 +75,8 @@ def test_a_push_and_a_pull_cost_a_small_part_of_the_archives(server, tmp_path, m
     assert pushed["patched"] and pushed["bytes_sent"] < limit
     # The server encodes the way back itself.
     for dest, version in ((old, "v2"), (new, "v1")):
-        pulled = run_json("pull", dest, "--at", version, "--delete-anyway", "--delta=always", server=server)
+        flags = ("--delete", "--delete-anyway", "--delta=always")
+        pulled = run_json("pull", dest, "--at", version, *flags, server=server)
         assert pulled["patches"] == 1 and pulled["bytes_received"] < limit
         run("verify", dest, "--at", version, server=server)
 
