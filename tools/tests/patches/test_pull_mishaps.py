@@ -149,7 +149,7 @@ def test_the_guard_counts_what_a_partial_patch_leaves_out_before_any_write(keysp
     write_tree(keyspace.dest, {"tokens": b"edited", **{f"local/{number}": b"%d" % number for number in range(9)}})
     before = read_tree(keyspace.dest)
     hits = keyspace.counter("patch_hits")
-    assert "more than half" in keyspace.link.run(*keyspace.command(), code=5).errors
+    assert "more than half" in keyspace.link.run(*keyspace.command("--delete"), code=5).errors
     assert keyspace.counter("patch_hits") == hits + 1
     assert keyspace.holds(before)
 

@@ -149,7 +149,7 @@ def test_an_unreadable_file_keeps_what_the_source_lacks(shared, tmp_path, trees,
     (new / "stays").chmod(0)
     done = run_unprivileged("push", new, "--base", old, *scope, "--json", server=shared, code=1)
     assert json.loads(done.stdout)["patched"] and json.loads(done.stdout)["entries_skipped"] == 1
-    run("pull", tmp_path / "copy", *scope, server=shared)
+    run("pull", tmp_path / "copy", *scope, "--accept-loss", "--wait=0s", server=shared)
     kept = {name: (tmp_path / "copy" / name).read_bytes() for name in ("stays", "removed", "edited")}
     assert kept == {"stays": OLD["stays"], "removed": OLD["removed"], "edited": NEW["edited"]}
 
