@@ -295,7 +295,9 @@ def test_a_stale_scan_cache_leads_to_a_comparison(server, tmp_path, small_disk, 
     with open(dest / "file", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[:1] = b"1"
         wait_until_cacheable()
-        run("push", dest, server=server)
+        run("push", dest, "--allow=open-files", server=server)
+        # A push caches no open file.
+        run("pull", dest, server=server)
         source = write_tree(tmp_path / "source", {name: bytes(mapped) + b"more", "other": b"other"})
         run("push", source, "--delete-anyway", server=server)
         stamp = (dest / "file").stat().st_ctime_ns

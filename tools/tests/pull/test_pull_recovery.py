@@ -62,7 +62,9 @@ def rot(root, mapped):
 @pytest.mark.parametrize("name", ["file", "renamed"])
 def test_a_pull_repairs_a_file_that_the_cache_is_wrong_about(server, tmp_path, rotting, name):
     dest, mapped = rotting
-    run("push", dest, server=server)
+    run("push", dest, "--allow=open-files", server=server)
+    # A push caches no open file.
+    run("pull", dest, server=server)
     content = bytes(mapped) + (b"more" if name == "file" else b"")
     run("push", write_tree(tmp_path / "source", {name: content, "other": b"other"}), server=server)
     rot(dest, mapped)
@@ -73,11 +75,13 @@ def test_a_pull_repairs_a_file_that_the_cache_is_wrong_about(server, tmp_path, r
 
 def test_a_push_forgets_a_wrong_cache_entry(server, rotting):
     source, mapped = rotting
-    run("push", source, "--keyspace", "first", server=server)
+    first = ("--keyspace", "first")
+    run("push", source, *first, "--allow=open-files", server=server)
+    run("pull", source, *first, server=server)
     rot(source, mapped)
-    run("push", source, server=server)
+    run("push", source, "--allow=open-files", server=server)
     run("verify", source, server=server)
-    assert run_json("push", source, "--dry-run", server=server)["mode"] == "equal"
+    assert run_json("push", source, "--dry-run", "--allow=open-files", server=server)["mode"] == "equal"
 
 
 def test_follow_retries_a_skipped_file(server, tmp_path):
