@@ -228,12 +228,12 @@ def test_no_link_leads_to_the_tls_key_or_into_proc(tmp_path):
     link(source / "dir", client.key.parent)
     with Server(tmp_path / "data", *authority.node().flags) as secure:
         flags = ["--copy-links", *client.flags]
-        reasons = skipped(run_json("push", source, *flags, server=secure, codes=(1,)))
+        reasons = skipped(run_json("push", source, *flags, "--allow=credentials", server=secure, codes=(1,)))
         assert reasons.keys() == {*targets, f"dir/{client.key.name}"}
         assert "the TLS key" in reasons["hard"] and "/proc" in reasons["environ"]
         for command in (["verify", source], ["push", source / "key", "--file"]):
             assert "never reads" in run(*command, *flags, server=secure, codes=(1, 5)).stderr
-        run("pull", tmp_path / "dest", *client.flags, server=secure)
+        run("pull", tmp_path / "dest", "--accept-loss", *client.flags, server=secure)
     files = read_tree(tmp_path / "dest")
     assert files["file"] == b"file" and client.key.read_bytes() not in files.values()
 

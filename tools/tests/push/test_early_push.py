@@ -167,7 +167,7 @@ def test_a_killed_push_leaves_whole_files_and_the_mark(held, source, server, tmp
     with held(source) as push:
         push.command.wait_until(lambda: described(server).get("bytes", 0) > 4_000_000, "two files")
         push.command.process.send_signal(signal.SIGKILL)
-    assert run_json("pull", tmp_path / "copy", server=server)["unfinished_push"]
+    assert run_json("pull", tmp_path / "copy", "--accept-loss", server=server)["unfinished_push"]
     pulled = list((tmp_path / "copy").glob("large-*"))
     assert pulled
     assert all(file.read_bytes() == (source / file.name).read_bytes() for file in pulled)

@@ -94,7 +94,7 @@ def test_a_cut_connection_releases_the_scan(source, server):
 def test_a_killed_push_leaves_no_part_of_a_file(source, server, tmp_path):
     with held_within_large_file(source, server):
         pass
-    assert run_json("pull", tmp_path / "copy", server=server)["unfinished_push"]
+    assert run_json("pull", tmp_path / "copy", "--accept-loss", server=server)["unfinished_push"]
     assert [file.name for file in (tmp_path / "copy").iterdir()] == ["first"]
     assert run_json("push", source, server=server)["entries_changed"] == SMALL_FILES + 1
     run("verify", source, server=server)
