@@ -139,13 +139,11 @@ def test_a_patch_is_small_unless_few_wait_behind_fast_links(monitored, texts, tm
     with Proxy(server.address, delay=0.04) as distant:
         assert pushes.patch_bytes(*pushes.seed(), through=distant) < 1.01 * small
     flags = pushes.seed()
+    # Without a version, a follower has a second watch, which waits for stable.
+    following = ("--follow", "--at=@newest", "--json", *flags)
     with contextlib.ExitStack() as stack:
         fleet = [
-            stack.enter_context(
-                BackgroundCommand(
-                    tmp_path, "pull", tmp_path / f"m{number}", "--follow", "--json", *flags, server=server
-                )
-            )
+            stack.enter_context(BackgroundCommand(tmp_path, "pull", tmp_path / f"m{number}", *following, server=server))
             for number in range(8)
         ]
         for machine in fleet:
