@@ -145,8 +145,11 @@ def test_a_target_without_tmpdir_decodes_in_its_data_directory(server, tmp_path)
 
 
 def test_the_deletion_guard_holds_for_a_patch(server, target, tmp_path):
-    for each in (server, target):
-        push(each, tmp_path, {f"{n}": noise(n, 100) for n in range(10)})
+    # The target mirrors another source. The guard would not protect content that no mirror has written.
+    with Server(tmp_path / "former") as former:
+        for each in (server, former, target):
+            push(each, tmp_path, {f"{n}": noise(n, 100) for n in range(10)})
+        run(*mirror_command(former, target))
     before = keyspace(target)["root"]
     run("push", write_tree(tmp_path / "small", {"0": noise(0, 100)}), "--delete-anyway", server=server)
     refusal = run(*mirror_command(server, target, "--accept-loss"), codes=(5,)).stderr
