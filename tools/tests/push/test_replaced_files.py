@@ -61,7 +61,7 @@ class Place:
         """The message of a command that is refused, as its dry run is, and that leaves the keyspace as it is."""
         before = json.loads(self.run(*command, "--dry-run", "--json", code=5).stdout.splitlines()[-1])["root"]
         message = self.run(*command, code=5).stderr
-        assert self.json("pull", self.work / "absent", "--dry-run")["root"] == before
+        assert self.json("pull", self.work / "absent", "--dry-run", "--at=@newest")["root"] == before
         return message
 
     def refused_push(self, files, *flags):
