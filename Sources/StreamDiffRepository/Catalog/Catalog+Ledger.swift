@@ -116,6 +116,11 @@ extension Catalog {
       fetched.damage = ledgerDamage(error.detail)
       return fetched
     }
+    // Others redirect to a file that they have.
+    let magic: [UInt8] = Envelope.magic(of: .ledger)
+    if repository.store.address.isWeb, !magic.starts(with: object.bytes.prefix(magic.count)) {
+      return fetched
+    }
     fetched.condition = object.tag.map { .matching($0) } ?? .none
     let claims = Envelope.claims(of: object.bytes)
     // An earlier repository at this address has left it.
