@@ -102,9 +102,9 @@ def test_an_upload_beside_the_scan_stops_before_a_key_that_spans_two_reads(host,
 
 
 def test_a_push_refuses_copies_of_its_own_token_and_keys_but_no_other_secret(host, source):
-    push = ("push", source, "--keyspace=backup")
+    push = ("push", source, "--keyspace=copies")
     (source / "other.pem").write_bytes(openssl("ecparam", "-genkey", "-name", "prime256v1"))
-    (source / "machine.token").write_text(host.invite("backup")["token"])
+    (source / "machine.token").write_text(host.invite("copies")["token"])
     assert host.operate(*push).stderr == ""
     (source / ".env").write_text(f"STREAMDIFF_TOKEN={host.operator}")
     (source / "old.key").write_bytes((host.setup / "ca.key").read_bytes())
