@@ -106,7 +106,7 @@ def test_a_replay_waits_for_a_missing_pack_and_resumes(copying_server, tmp_path)
     put = ("put", "key", "value", "--keyspace", "other")
     wait_until(lambda: run(*put, server=server, codes=None).returncode == 0, 60, "a write", pause=0.2)
     assert pulled(server, tmp_path / "stable", "--at", "stable") == read_tree(old)
-    assert pulled(server, tmp_path / "head") == read_tree(new)
+    assert pulled(server, tmp_path / "head", "--at", "@newest") == read_tree(new)
 
 
 def test_a_rotten_piece_that_nothing_names_blocks_nothing(server, tmp_path):
