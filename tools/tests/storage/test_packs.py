@@ -213,7 +213,7 @@ def test_a_single_server_names_the_files_of_a_damaged_pack_and_a_push_heals_them
     assert {each["keyspace"] for each in reading["damages"]} == {"default"}
     names = [each["key"] for each in reading["damages"]]
     assert len(names) == len(set(names)) == {"value": 1, "missing": 3}[fault]
-    create(server)
+    create(server, code=3)
     assert "cannot read the file" in run("snapshot", "list", server=server).stdout
     run("push", source, "--repair", server=server)
     assert run_json("status", server=server)["alarms"] == []
