@@ -107,7 +107,8 @@ def assert_deploys(source, server):
 
 
 def assert_same_root(source, server):
-    assert publish(source, server).split()[-1] == run_json("publish", source, "reference", server=server)["root"]
+    reference = run_json("publish", source, "reference", "--allow=writable", server=server)
+    assert publish(source, server).split()[-1] == reference["root"]
 
 
 def content(form):
