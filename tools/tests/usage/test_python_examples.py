@@ -70,12 +70,14 @@ def sync_method(channel):
 
 @contextlib.contextmanager
 def serving(sync):
-    """Yields the address of a server whose Sync method is this function."""
+    """Yields the address of a server whose Sync method is this function, and whose logs have no versions."""
     with ThreadPoolExecutor(1) as pool:
         mock = grpc.server(pool)
         servicer = module("streamdiff_pb2_grpc").StreamDiffServicer()
         servicer.Sync = lambda requests, _: sync(requests)
         module("streamdiff_pb2_grpc").add_StreamDiffServicer_to_server(servicer, mock)
+        log = grpc.unary_unary_rpc_method_handler(lambda *_: b"")
+        mock.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("streamdiff.v1.Versions", {"Log": log})])
         port = mock.add_insecure_port("127.0.0.1:0")
         mock.start()
         try:
