@@ -660,7 +660,7 @@ DEPLOYMENT_RULES = [
     ("files: they keep a release out", MACHINE + "BuildFallback", "failure?.cause == .diskFull ? .freeSpace : nil", "nil"),
     ("files: logs go for a release that does not fit", "Releases/Deployment/SetAsideBudget", "if space(of: expendable + lifted).covers(missing) {", "do {"),
     ("files: data is deleted", "Releases/Deployment/SetAsideBudget", "byAge.filter { files[$0].isDeletableUnasked }", "byAge"),
-    ("files: a hold keeps a return out", MACHINE + "RoundTarget", " || live.failures.hasRun(content)", ""),
+    ("files: a hold keeps a return out", MACHINE + "RoundTarget", " || live.runs.contains(content)", ""),
     ("files: a hold for space is not reported", MACHINE + "BuildFallback", "at: .held, text", "at: .pull, text"),
     ("a single pull follows a restored server", MACHINE + "SourceGuard", "return refusal(after: verdict)", "return nil"),
     ("a move forward withdraws", "Releases/Deployment/TagState", "named.version >= content.version", "named.version == content.version"),

@@ -40,6 +40,8 @@ package struct DeploymentRecord: Hashable, Sendable {
   package var trial: TrialRecord?
   /// Has its own encoding.
   package var failures: FailureRecord = FailureRecord()
+  /// Has its own encoding.
+  package var runs: RunRecord = RunRecord()
 
   package init() {}
 

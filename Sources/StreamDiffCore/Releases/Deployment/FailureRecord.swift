@@ -1,15 +1,14 @@
-/// The failures that must survive a restart, and the content that the machine has run.
+/// The failures that must survive a restart, and for which the released files have no field.
 ///
 ///     "SDFAIL01" | fields | CRC32C of all that, u32
 ///     field: number u8 | length u32 | value
 ///     1: content | tree text | reason text, repeated      2: empty, if the machine has last seen a halt
 ///     3: content | flags u8, for the good tree: 1 it was unhealthy, 2 it is withdrawn, 4 the machine has tried the rollback
-///     4: `Digest.shortened` u64 of each root that the machine has run, the latest last
 ///
 /// A reader skips unknown fields, and the unknown end of a value, so a later release needs no further file. A writer drops them.
 /// A record without fields is an empty file.
 package struct FailureRecord: Hashable, Sendable {
-  private enum Field: UInt8 { case rejection = 1, halt, goodTree, roots }
+  private enum Field: UInt8 { case rejection = 1, halt, goodTree }
 
   /// What speaks against running the content of the good tree again.
   package struct Objections: OptionSet, Hashable, Sendable {
@@ -30,15 +29,12 @@ package struct FailureRecord: Hashable, Sendable {
   }
 
   private static let magic: [UInt8] = Array("SDFAIL01".utf8)
-  /// The file stays within one block, so that a full disk can take it.
-  private static let maximumRoots: Int = 256
 
   /// The rejections beside `DeploymentRecord.rejection`, such as that of the channel's version while a candidate is tried.
   package var rejections: [DeploymentRecord.Rejection] = []
   /// Whether the way back from the live candidate had halted when the server last answered.
   package var hasSeenHalt: Bool = false
   private var goodTree: GoodTree?
-  private var roots: [UInt64] = []
 
   package init() {}
 
@@ -51,15 +47,6 @@ package struct FailureRecord: Hashable, Sendable {
     }
   }
 
-  package func hasRun(_ content: MachineReport.Content?) -> Bool {
-    content?.root.map { roots.contains($0.shortened) } ?? false
-  }
-
-  package mutating func noteRun(of content: MachineReport.Content?) {
-    guard let root = content?.root?.shortened else { return }
-    roots = roots.filter { $0 != root }.suffix(Self.maximumRoots - 1) + [root]
-  }
-
   func rejection(of content: MachineReport.Content?) -> DeploymentRecord.Rejection? {
     rejections.first { $0.content == content }
   }
@@ -68,7 +55,6 @@ package struct FailureRecord: Hashable, Sendable {
     var fields: [(Field, [UInt8])] = rejections.map { (.rejection, $0.encode()) }
     if hasSeenHalt { fields.append((.halt, [])) }
     if let goodTree { fields.append((.goodTree, goodTree.content.encode() + [goodTree.objections.rawValue])) }
-    if !roots.isEmpty { fields.append((.roots, roots.flatMap { [UInt8](littleEndian: $0) })) }
     guard !fields.isEmpty else { return [] }
     var bytes = Self.magic
     for (field, value) in fields {
@@ -96,7 +82,6 @@ package struct FailureRecord: Hashable, Sendable {
           return nil
         }
         self[objectionsTo: content] = Objections(rawValue: flags)
-      case .roots: while let root = valueReader.u64() { roots.append(root) }
       case nil: break
       }
     }

@@ -1,9 +1,9 @@
 import Glibc
 import StreamDiffCore
 
-/// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, `trial` for its `TrialRecord`, and `failures`
-/// for its `FailureRecord`; also `channel`, for `ChannelMemory`, and `machine`, for `MachineReport.machineID` in hexadecimal.
-/// Calls block.
+/// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, `trial` for its `TrialRecord`, `failures`
+/// for its `FailureRecord`, and `runs` for its `RunRecord`; also `channel`, for `ChannelMemory`, and `machine`, for
+/// `MachineReport.machineID` in hexadecimal. Calls block.
 ///
 /// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
 /// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
@@ -15,6 +15,7 @@ struct RecordFile {
   private static let machineName: String = "machine"
   private static let trialName: String = "trial"
   private static let failuresName: String = "failures"
+  private static let runsName: String = "runs"
 
   private let directory: String
 
@@ -33,6 +34,12 @@ struct RecordFile {
     if PathText.exists("\(directory)/\(Self.failuresName)") {
       record.failures = read(Self.failuresName, as: FailureRecord.init(decoding:)) ?? FailureRecord()
     }
+    // After a power cut, only the former file may be whole.
+    for name in [Self.runsName, "\(Self.runsName).new"] where PathText.exists("\(directory)/\(name)") {
+      guard let runs = read(name, as: RunRecord.init(decoding:)), runs != RunRecord() else { continue }
+      record.runs = runs
+      break
+    }
     return record
   }
 
@@ -47,7 +54,7 @@ struct RecordFile {
     return trial.former.flatMap { TreeName($0.utf8) }
   }
 
-  /// Replaces the files atomically and durably. The caller holds the lock of the deployment.
+  /// Replaces the files atomically, and all but `runs` durably. The caller holds the lock of the deployment.
   func write(_ record: DeploymentRecord) throws {
     let parent = try TreeLocation(directory: directory).openDirectory(O_RDONLY)
     defer { extendLifetime(parent) }
@@ -55,6 +62,7 @@ struct RecordFile {
     for (name, bytes) in [
       (Self.names.record, record.encode()), (Self.names.attempts, record.attempts.encode()),
       (Self.trialName, record.trial?.encode() ?? []), (Self.failuresName, record.failures.encode()),
+      (Self.runsName, record.runs.encode()),
     ]
     where (try? self.bytes(of: name)) ?? [] != bytes {
       do { try replace(name, by: bytes, in: parent) } catch { failure = error }
@@ -89,15 +97,16 @@ struct RecordFile {
 
   private func replace(_ name: String, by bytes: [UInt8], in parent: OpenFile) throws {
     let spare = "\(name).new"
-    try overwrite(spare, with: bytes, in: parent)
+    let isDurable = name != Self.runsName
+    try overwrite(spare, with: bytes, in: parent, syncing: isDurable)
     let isExchanged = parent.exchange(Array(spare.utf8)[...], with: Array(name.utf8)[...], in: parent)
     guard isExchanged || renameat(parent.descriptor, spare, parent.descriptor, name) == 0,
-      fsync(parent.descriptor) == 0
+      !isDurable || fsync(parent.descriptor) == 0
     else { throw FileError.system("save", path: "\(directory)/\(name)") }
-    if !isExchanged { try? overwrite(spare, with: bytes, in: parent) }
+    if !isExchanged { try? overwrite(spare, with: bytes, in: parent, syncing: isDurable) }
   }
 
-  private func overwrite(_ name: String, with bytes: [UInt8], in parent: OpenFile) throws {
+  private func overwrite(_ name: String, with bytes: [UInt8], in parent: OpenFile, syncing: Bool) throws {
     let path = "\(directory)/\(name)"
     var status = stat()
     let exists = fstatat(parent.descriptor, name, &status, AT_SYMLINK_NOFOLLOW) == 0
@@ -112,7 +121,7 @@ struct RecordFile {
     defer { extendLifetime(file) }
     _ = try file.setMode(0o644, path: path)
     try bytes.withUnsafeBytes { try file.write($0, at: 0, path: path) }
-    guard ftruncate(descriptor, off_t(bytes.count)) == 0, fsync(descriptor) == 0 else {
+    guard ftruncate(descriptor, off_t(bytes.count)) == 0, !syncing || fsync(descriptor) == 0 else {
       throw FileError.system("save", path: path)
     }
   }

@@ -303,7 +303,7 @@ import Testing
       HistoryTrail(SimulatedChannel(using: &random).position), "head", ["a", "b"]
     )
     record.hold = DeploymentRecord(unreadableAt: "é").hold
-    (record.attempts, record.failures) = (AttemptRecord(), FailureRecord())
+    (record.attempts, record.runs) = (AttemptRecord(), RunRecord())
     #expect(DeploymentRecord(decoding: record.encode()) == record && record.rejection != nil)
     damage(record.encode(), using: &random) { DeploymentRecord(decoding: $0)?.encode() }
     for event in [.switched(to: "third"), .commandFailed("exit code 1")] as [DeploymentMachine.Event] {
@@ -334,6 +334,16 @@ import Testing
     #expect(record.secondChance?.content.version == 7 && record.secondChance?.isUsed == true)
   }
 
+  @Test("the first format of the runs keeps its meaning")
+  func runsFormat() throws {
+    let body = Array("SDRUNS01".utf8) + SHA256.digest([1]).bytes.prefix(8)
+    let file = body + [UInt8](littleEndian: CRC32C(body).rawValue)
+    let record = try #require(RunRecord(decoding: file))
+    #expect(record.contains(Self.content(1)) && !record.contains(Self.content(2)) && record.encode() == file)
+    var random = SplitMix64(seed: 1)
+    damage(file, using: &random) { RunRecord(decoding: $0)?.encode() }
+  }
+
   @Test("the first format of the failures keeps its meaning, and a reader skips what a later release adds")
   func failuresFormat() throws {
     let rejection: [UInt8] = [7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 116, 2, 0, 110, 111]
@@ -353,10 +363,6 @@ import Testing
     let withObjections = try #require(FailureRecord(decoding: later))
     #expect(withObjections[objectionsTo: .init(version: 2, root: root)] == [.unhealthy, .triedRollback])
     #expect(withObjections.encode() == later)
-    let withRoots = file([4, 8, 0, 0, 0], [UInt8](littleEndian: root.shortened))
-    let history = try #require(FailureRecord(decoding: withRoots))
-    #expect(history.hasRun(.init(version: 9, root: root)) && !history.hasRun(Self.content(2)))
-    #expect(history.encode() == withRoots)
     #expect(FailureRecord().encode() == [] && FailureRecord(decoding: []) == FailureRecord())
 
     var random = SplitMix64(seed: 1)

@@ -107,6 +107,7 @@ extension DeploymentRecord {
     read.attempts = AttemptRecord(decoding: attempts.encode()) ?? AttemptRecord()
     read.trial = trial.flatMap { TrialRecord(decoding: $0.encode()) }
     read.failures = FailureRecord(decoding: failures.encode()) ?? FailureRecord()
+    read.runs = RunRecord(decoding: runs.encode()) ?? RunRecord()
     return read
   }
 }

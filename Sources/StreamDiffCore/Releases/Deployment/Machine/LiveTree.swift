@@ -25,6 +25,7 @@ package struct LiveTree: Sendable {
   private(set) var attempts: AttemptRecord = AttemptRecord()
   private var trial: TrialRecord?
   private(set) var failures: FailureRecord = FailureRecord()
+  private(set) var runs: RunRecord = RunRecord()
 
   // What a restart forgets.
   private(set) var lastExec: UnsuccessfulExec?
@@ -40,6 +41,7 @@ package struct LiveTree: Sendable {
     attempts = site.record.attempts
     trial = site.record.trial
     failures = site.record.failures
+    runs = site.record.runs
     if !isOnTrial { trial = nil }
   }
 
@@ -50,6 +52,7 @@ package struct LiveTree: Sendable {
     site.record.attempts = attempts
     site.record.trial = trial
     site.record.failures = failures
+    site.record.runs = runs
   }
 
   package var content: ReleasedContent? { current?.offer.content }
@@ -90,7 +93,7 @@ package struct LiveTree: Sendable {
   }
 
   /// Remembers the live content, so that a return to it passes after its tree is gone.
-  mutating func noteRun() { failures.noteRun(of: content) }
+  mutating func noteRun() { runs.add(content) }
 
   /// Ends the trial, because the channel names the live tree's version.
   mutating func approve() {

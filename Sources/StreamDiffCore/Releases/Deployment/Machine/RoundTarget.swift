@@ -60,7 +60,7 @@ package struct RoundTarget: Sendable {
     // A lower number alone may come from another keyspace.
     let isRollback =
       live.settings.source != .newest && !advances(from: live) && tagState?.isRolledBack != false
-    return isRollback || keptVersion != nil || live.failures.hasRun(content)
+    return isRollback || keptVersion != nil || live.runs.contains(content)
   }
 
   /// The tree from which a web server may still serve the assets of open pages after the switch to the target.
