@@ -14,7 +14,7 @@ extension ServerSource {
   package var readsDefaultVersion: Bool { client.connection.guess != nil }
 
   package var stableSource: (any VersionSource)? {
-    stableSearch.map { _ in ServerSource(client, keyspace, at: .stable, following: following) }
+    stableSearch.map { _ in ServerSource(client, keyspace, at: .stable, following: following?.withoutNews) }
   }
 
   package func hasStable() async throws -> Bool {

@@ -88,7 +88,7 @@ package struct Following: Sendable {
     package var followed: TagFollowing = TagFollowing()
   }
 
-  package let news: AsyncCondition<News> = AsyncCondition(News())
+  package private(set) var news: AsyncCondition<News> = AsyncCondition(News())
   package let options: PullOptions
   package let warn: @Sendable (String) -> Void
   /// Whether to wait for the first push.
@@ -113,6 +113,13 @@ package struct Following: Sendable {
   /// - Returns: whether the follower needs a round.
   func observe(_ target: TagTarget, rollout: BatchRollout?, at index: LogIndex) -> Bool {
     news.update { $0.followed.observe(target, rollout: takesTurns ? rollout : nil, at: index) }
+  }
+
+  /// The same choices for another source, whose first round must wait for its own watch.
+  var withoutNews: Following {
+    var following = self
+    following.news = AsyncCondition(News())
+    return following
   }
 
   package func requestRound() { news.update { $0.changes += 1 } }
