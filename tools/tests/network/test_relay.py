@@ -67,7 +67,7 @@ def test_every_kind_of_command_works_through_one_follower(group, outside, tmp_pa
         # A backup reads under a lease that only the leader holds.
         run("repo", "init", tmp_path / "repo")
         command(f"repo backup {tmp_path}/repo --all")
-        run("pull", tmp_path / "restored", "--repo", tmp_path / "repo", "--keyspace=default")
+        run("pull", tmp_path / "restored", "--repo", tmp_path / "repo", "--keyspace=default", "--at=@newest")
         assert (tmp_path / "restored/page").read_text() == "1"
         assert run_json("snapshot", "leases", server=group.leader())["leases"] == []
 
