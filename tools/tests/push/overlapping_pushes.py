@@ -80,7 +80,7 @@ class Rounds:
     def pull(self, name):
         """A pull into an empty directory."""
         dest = self.work / name
-        done = run("pull", dest, "--keyspace", "site", "--accept-loss", server=self.server, codes=None)
+        done = run("pull", dest, "--keyspace", "site", "--accept-loss", "--wait=0s", server=self.server, codes=None)
         require(done.returncode == 0, f"a pull ended with {done.returncode}: {done.stderr}")
         for path, node in read(dest).items():
             require_data(node in self.versions.get(path, ()), f"{path} was pulled as nobody pushed it: {str(node)[:80]}")
@@ -132,7 +132,7 @@ def killed(server, work, choice):
     wait_until(lambda: any(k["name"] == "slow" for k in run_json("status", server=server)["keyspaces"]), 30, "a push")
     refused = run("push", tree, "--keyspace", "slow", "--wait", "0s", server=server, codes=(1,))
     require(f"process {push.pid}" in refused.stderr, f"the writer is not named: {refused.stderr}")
-    run("pull", work / "slow-back", "--keyspace", "slow", "--accept-loss", server=server)
+    run("pull", work / "slow-back", "--keyspace", "slow", "--accept-loss", "--wait=0s", server=server)
     waiting = start_push(tree, "slow", server, "--wait", "60s")
     wait_until(lambda: "waiting" in waiting.stderr.readline(), 30, "a push that says that it waits")
     # What is written while it waits is pushed too.
