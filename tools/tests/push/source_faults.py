@@ -147,6 +147,12 @@ def directories(server, work):
             (source / "d").exists() and (source / "d").chmod(0o755)
             where = f"{what} {flags}"
             if named is None:
+                if done.returncode == 2:
+                    # The push may look at the file while the change is still under way.
+                    require("d/changed: is open for writing" in done.stderr, f"{where}: {done}")
+                    kept = run("get", "d/changed", "--keyspace", name, server=server, text=False).stdout
+                    require_data(kept == old["d/changed"], f"{where}: the receiver has lost its copy")
+                    done = push(source, name, server, *flags)
                 require(done.returncode == 0, f"{where}: {done}")
                 run("verify", source, "--keyspace", name, server=server)
                 continue
