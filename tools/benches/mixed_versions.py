@@ -69,7 +69,9 @@ class Workload:
         for source in (self.tree, self.lines):
             keyspace = ("--keyspace", source.stem)
             run("push", source, *keyspace, server=server, binary=writer)
-            run("pull", source.with_stem("copy"), *keyspace, server=server, binary=reader)
+            # This build has no record of the files that the former release has pulled.
+            deleting = ["--delete"] if reader == BINARY and source == self.tree else []
+            run("pull", source.with_stem("copy"), *keyspace, *deleting, server=server, binary=reader)
             run("verify", source, *keyspace, server=server, binary=reader)
         compared = subprocess.run(["diff", "-rq", "--no-dereference", self.tree, self.tree.with_stem("copy")])
         require(compared.returncode == 0, "the pulled directory differs")
