@@ -157,6 +157,7 @@ def test_a_mirror_decodes_no_patch_near_the_disk_floor(server, tmp_path, small_d
             wait_until(lambda: keyspace(target)["root"] == keyspace(server)["root"], 60, "the new root")
 
 
+@pytest.mark.alone  # the pause needs a measured rate of 16 MB/s, which a busy host may not reach
 def test_a_push_pauses_deltas_that_save_little(tmp_path):
     """A fifth of each 10 kB stays, which is enough to keep requesting signatures on a slow link only."""
     old = noise(1, 12 * MB)
