@@ -157,7 +157,9 @@ def test_a_first_preview_passes_the_deletion_guard_only_without_stable(fleet):
     many = {f"docs/{number}": b"%d" % number for number in range(30)}
     fleet.verb("publish", write_tree(fleet.work / "docs", many), "app:pr-1")
     fleet.publish("small", to="app:pr-2")
-    fleet.verb("publish", fleet.work / "docs", "app")
+    # The first stable takes over the readers of the newest version, who would lose files.
+    fleet.verb("publish", fleet.work / "docs", "app", code=5)
+    fleet.verb("publish", fleet.work / "docs", "app", "--delete-anyway")
     assert "--delete-anyway" in fleet.publish("smaller", to="app:pr-3", code=5).stderr
 
 
