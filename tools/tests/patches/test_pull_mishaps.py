@@ -193,7 +193,7 @@ def large(keyspace):
 
 def test_a_large_patch_continues_after_a_break_and_after_a_kill(keyspace, large):
     new, clean = large
-    cut = keyspace.link.cut(MB, *keyspace.command())
+    cut = keyspace.link.cut(MB, *keyspace.command("--at=@newest"))
     assert cut.summary["patches"] == 1 and cut.summary["bytes_received"] < clean + 200_000
     assert keyspace.holds(new)
 
@@ -210,7 +210,7 @@ def test_a_large_patch_continues_after_a_break_and_after_a_kill(keyspace, large)
 @pytest.mark.parametrize("place", [0, 100_000], ids=["other-patch", "damaged"])
 def test_a_saved_beginning_that_does_not_fit_costs_the_patch_again(keyspace, large, place):
     new, clean = large
-    keyspace.link.kill(MB, *keyspace.command(), once=lambda: saved_bytes(keyspace.dest) > 0.8 * MB)
+    keyspace.link.kill(MB, *keyspace.command("--at=@newest"), once=lambda: saved_bytes(keyspace.dest) > 0.8 * MB)
     with (keyspace.dest / SAVED).open("r+b") as saved:
         saved.seek(place)
         saved.write(bytes(32))

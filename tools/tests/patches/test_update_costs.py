@@ -49,7 +49,8 @@ def test_a_damaged_temporary_file_does_not_reach_the_destination(server, tmp_pat
     run("push", new, "--base", old, server=server)
     size = run_json("pull", shutil.copytree(old, tmp_path / "trial"), server=server)["bytes_received"]
     hold = Hold(size * 9 // 10, replies=True)
-    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, "pull", copy, server=proxy) as pull:
+    command = ("pull", copy, "--at=@newest")
+    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, *command, server=proxy) as pull:
         hold.wait()
 
         def decoded_values():
@@ -78,7 +79,8 @@ def test_long_kept_runs_are_checked_side_by_side(server, tmp_path):
     run("pull", copy, server=server)
     run("push", new, "--base", old, server=server)
     hold = Hold(at=b"SDRP", replies=True)
-    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, "pull", copy, server=proxy) as pull:
+    command = ("pull", copy, "--at=@newest")
+    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, *command, server=proxy) as pull:
         hold.wait()
         with (copy / "file").open("r+b") as opened:
             opened.seek(9_000_000)

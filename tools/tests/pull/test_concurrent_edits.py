@@ -154,7 +154,7 @@ def test_an_edit_survives_the_second_scan_after_a_full_disk(server: Server, tmp_
     prefix.append(f"BREAK_ERRNO={errno.ENOSPC}")
     hold = Hold(30_000, replies=True)
     with Proxy(server.address, hold) as proxy:
-        command = ("pull", dest, "--delete", "--json", "--delta=always")
+        command = ("pull", dest, "--at=@newest", "--delete", "--json", "--delta=always")
         with BackgroundCommand(tmp_path, *command, server=proxy, prefix=prefix) as pull:
             pull.wait_until(lambda: hold.is_holding, "the patch")
             write_tree(dest, {"extra": b"mine"})

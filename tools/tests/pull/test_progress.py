@@ -24,6 +24,8 @@ NEW = {
         random.Random(at).randbytes(400) + OLD["weights"][at + 400 : at + 4000] for at in range(0, 2_000_000, 4000)
     )
 }
+# A pull that names no version waits for the log, which a proxy might hold behind the content.
+NEWEST = "--at=@newest"
 STALLED = r", \d+ %, no progress for \d+:\d\d$"
 
 
@@ -60,14 +62,15 @@ def held(work, target, *arguments, after, replies=False):
 @pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--atomic", "--follow", "--verbose"]])
 def test_a_stalled_first_pull_keeps_writing_lines(server, source, tmp_path, often, flags):
-    command = ("pull", tmp_path / "dest", *flags)
+    command = ("pull", tmp_path / "dest", NEWEST, *flags)
     with held_command(tmp_path, *command, server=server, after=1_000_000, replies=True) as (pull, _):
         wait_for_line(pull, rf"receiving: \S+ [kM]B of 2.0 MB{STALLED}\n.*receiving: .*{STALLED}")
 
 
 def test_an_update_by_comparison_has_an_estimated_total(server, source, tmp_path, often):
     write_tree(tmp_path / "dest", NEW)
-    with held(tmp_path, server, "pull", tmp_path / "dest", *SMALL_MESSAGES, after=1_000_000, replies=True) as pull:
+    command = ("pull", tmp_path / "dest", NEWEST, *SMALL_MESSAGES)
+    with held(tmp_path, server, *command, after=1_000_000, replies=True) as pull:
         wait_for_line(pull, rf"receiving: \S+ [kM]B of about [12]\.\d MB{STALLED}")
     assert read_tree(tmp_path / "dest") == OLD
 
@@ -77,7 +80,7 @@ def test_a_patch_has_its_phases_in_both_directions(server, source, tmp_path, oft
     with held(tmp_path, server, "push", write_tree(tmp_path / "new", NEW), "--base", source, after=100_000) as push:
         wait_for_line(push, "waiting for the server to apply the patch")
     assert "as a patch" in push.stdout.read_text()
-    with held(tmp_path, server, "pull", tmp_path / "dest", after=100_000, replies=True) as pull:
+    with held(tmp_path, server, "pull", tmp_path / "dest", NEWEST, after=100_000, replies=True) as pull:
         wait_for_line(pull, rf"receiving a patch: \S+ kB of 2\d\d\.\d kB{STALLED}")
     assert "applied a patch" in pull.stdout.read_text()
 
@@ -106,7 +109,7 @@ def test_only_a_running_transfer_without_json_writes_lines(server, source, tmp_p
     with BackgroundCommand(tmp_path, "pull", tmp_path / "idle", "--follow", server=server) as follower:
         follower.wait_until(follower.stdout.read_text, "the first round")
         dest = tmp_path / "dest"
-        with held(tmp_path, server, "pull", dest, "--json", after=500_000, replies=True) as quiet:
+        with held(tmp_path, server, "pull", dest, NEWEST, "--json", after=500_000, replies=True) as quiet:
             before = follower.stderr.read_text()
             # The lines of this pull measure the time in which the others stay silent.
             with BackgroundCommand(tmp_path, "pull", dest, "--wait", "10m", server=server) as waiting:
@@ -126,7 +129,7 @@ def test_a_terminal_shows_the_total_and_the_time_left(server, source, tmp_path):
     frames = [rb"receiving  \S+ kB of 2.0 MB  \d+ %", rb"of 2.0 MB  \d+ %  \S+ k?M?B/s  \d+:\d\d left  \[#+-+\]"]
     screen, terminal = pty.openpty()
     with Proxy(server.address, *holds) as proxy, open(screen, "rb", buffering=0) as output:
-        command = [BINARY, "pull", tmp_path / "dest", *SMALL_MESSAGES, "--server", proxy.address]
+        command = [BINARY, "pull", tmp_path / "dest", NEWEST, *SMALL_MESSAGES, "--server", proxy.address]
         with subprocess.Popen(command, stdout=terminal, stderr=terminal) as pull:
             os.close(terminal)
             try:
