@@ -7,6 +7,96 @@
 #endif
 
 #include "streamdiff/v1/peer.pb-c.h"
+void   streamdiff__v1__succession_request__init
+                     (Streamdiff__V1__SuccessionRequest         *message)
+{
+  static const Streamdiff__V1__SuccessionRequest init_value = STREAMDIFF__V1__SUCCESSION_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__succession_request__get_packed_size
+                     (const Streamdiff__V1__SuccessionRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__succession_request__pack
+                     (const Streamdiff__V1__SuccessionRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__succession_request__pack_to_buffer
+                     (const Streamdiff__V1__SuccessionRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__SuccessionRequest *
+       streamdiff__v1__succession_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__SuccessionRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__succession_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__succession_request__free_unpacked
+                     (Streamdiff__V1__SuccessionRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__succession_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__succession_response__init
+                     (Streamdiff__V1__SuccessionResponse         *message)
+{
+  static const Streamdiff__V1__SuccessionResponse init_value = STREAMDIFF__V1__SUCCESSION_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__succession_response__get_packed_size
+                     (const Streamdiff__V1__SuccessionResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__succession_response__pack
+                     (const Streamdiff__V1__SuccessionResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__succession_response__pack_to_buffer
+                     (const Streamdiff__V1__SuccessionResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__succession_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__SuccessionResponse *
+       streamdiff__v1__succession_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__SuccessionResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__succession_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__succession_response__free_unpacked
+                     (Streamdiff__V1__SuccessionResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__succession_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__peer_message__init
                      (Streamdiff__V1__PeerMessage         *message)
 {
@@ -1132,6 +1222,134 @@ void   streamdiff__v1__weight_report__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+static const ProtobufCFieldDescriptor streamdiff__v1__succession_request__field_descriptors[1] =
+{
+  {
+    "group",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionRequest, group),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__succession_request__field_indices_by_name[] = {
+  0,   /* field[0] = group */
+};
+static const ProtobufCIntRange streamdiff__v1__succession_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__succession_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.SuccessionRequest",
+  "SuccessionRequest",
+  "Streamdiff__V1__SuccessionRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__SuccessionRequest),
+  1,
+  streamdiff__v1__succession_request__field_descriptors,
+  streamdiff__v1__succession_request__field_indices_by_name,
+  1,  streamdiff__v1__succession_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__succession_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__succession_response__field_descriptors[5] =
+{
+  {
+    "group",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, group),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "node_id",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, node_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "succession",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, succession),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "connected",
+    4,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__SuccessionResponse, n_connected),
+    offsetof(Streamdiff__V1__SuccessionResponse, connected),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "has_asked",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, has_asked),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__succession_response__field_indices_by_name[] = {
+  3,   /* field[3] = connected */
+  0,   /* field[0] = group */
+  4,   /* field[4] = has_asked */
+  1,   /* field[1] = node_id */
+  2,   /* field[2] = succession */
+};
+static const ProtobufCIntRange streamdiff__v1__succession_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__succession_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.SuccessionResponse",
+  "SuccessionResponse",
+  "Streamdiff__V1__SuccessionResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__SuccessionResponse),
+  5,
+  streamdiff__v1__succession_response__field_descriptors,
+  streamdiff__v1__succession_response__field_indices_by_name,
+  1,  streamdiff__v1__succession_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__succession_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[22] =
 {
   {
@@ -3478,16 +3696,18 @@ const ProtobufCEnumDescriptor streamdiff__v1__peer_lane__descriptor =
   streamdiff__v1__peer_lane__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__peer__method_descriptors[3] =
+static const ProtobufCMethodDescriptor streamdiff__v1__peer__method_descriptors[4] =
 {
   { "Exchange", &streamdiff__v1__peer_message__descriptor, &streamdiff__v1__peer_message__descriptor },
   { "Copy", &streamdiff__v1__copy_request__descriptor, &streamdiff__v1__copy_part__descriptor },
   { "Patch", &streamdiff__v1__patch_request__descriptor, &streamdiff__v1__patch_reply__descriptor },
+  { "Succession", &streamdiff__v1__succession_request__descriptor, &streamdiff__v1__succession_response__descriptor },
 };
 const unsigned streamdiff__v1__peer__method_indices_by_name[] = {
   1,        /* Copy */
   0,        /* Exchange */
-  2         /* Patch */
+  2,        /* Patch */
+  3         /* Succession */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__peer__descriptor =
 {
@@ -3496,7 +3716,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__peer__descriptor =
   "Peer",
   "Streamdiff__V1__Peer",
   "streamdiff.v1",
-  3,
+  4,
   streamdiff__v1__peer__method_descriptors,
   streamdiff__v1__peer__method_indices_by_name
 };
@@ -3523,6 +3743,14 @@ void streamdiff__v1__peer__patch(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__peer__descriptor);
   service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__peer__succession(ProtobufCService *service,
+                                      const Streamdiff__V1__SuccessionRequest *input,
+                                      Streamdiff__V1__SuccessionResponse_Closure closure,
+                                      void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__peer__descriptor);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
                                  Streamdiff__V1__Peer_ServiceDestroy destroy)

@@ -17,6 +17,8 @@ PROTOBUF_C__BEGIN_DECLS
 #include "streamdiff/v1/backups.pb-c.h"
 #include "streamdiff/v1/common.pb-c.h"
 
+typedef struct Streamdiff__V1__SuccessionRequest Streamdiff__V1__SuccessionRequest;
+typedef struct Streamdiff__V1__SuccessionResponse Streamdiff__V1__SuccessionResponse;
 typedef struct Streamdiff__V1__PeerMessage Streamdiff__V1__PeerMessage;
 typedef struct Streamdiff__V1__PeerHello Streamdiff__V1__PeerHello;
 typedef struct Streamdiff__V1__HeardPromise Streamdiff__V1__HeardPromise;
@@ -80,6 +82,46 @@ typedef enum _Streamdiff__V1__PeerLane {
 } Streamdiff__V1__PeerLane;
 
 /* --- messages --- */
+
+struct  Streamdiff__V1__SuccessionRequest
+{
+  ProtobufCMessage base;
+  /*
+   * the caller's. If the callee has not heard of it, it asks its own contacts at once
+   */
+  ProtobufCBinaryData group;
+};
+#define STREAMDIFF__V1__SUCCESSION_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__succession_request__descriptor) \
+    , {0,NULL} }
+
+
+struct  Streamdiff__V1__SuccessionResponse
+{
+  ProtobufCMessage base;
+  /*
+   * 16 bytes
+   */
+  ProtobufCBinaryData group;
+  uint64_t node_id;
+  /*
+   * StreamDiffCore's GroupSuccession has the format
+   */
+  ProtobufCBinaryData succession;
+  /*
+   * the members that the callee has just heard
+   */
+  size_t n_connected;
+  uint64_t *connected;
+  /*
+   * the callee has finished the check at its own start
+   */
+  protobuf_c_boolean has_asked;
+};
+#define STREAMDIFF__V1__SUCCESSION_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__succession_response__descriptor) \
+    , {0,NULL}, 0, {0,NULL}, 0,NULL, 0 }
+
 
 typedef enum {
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE__NOT_SET = 0,
@@ -749,6 +791,44 @@ struct  Streamdiff__V1__WeightReport
     , NULL, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0, 0 }
 
 
+/* Streamdiff__V1__SuccessionRequest methods */
+void   streamdiff__v1__succession_request__init
+                     (Streamdiff__V1__SuccessionRequest         *message);
+size_t streamdiff__v1__succession_request__get_packed_size
+                     (const Streamdiff__V1__SuccessionRequest   *message);
+size_t streamdiff__v1__succession_request__pack
+                     (const Streamdiff__V1__SuccessionRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__succession_request__pack_to_buffer
+                     (const Streamdiff__V1__SuccessionRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__SuccessionRequest *
+       streamdiff__v1__succession_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__succession_request__free_unpacked
+                     (Streamdiff__V1__SuccessionRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__SuccessionResponse methods */
+void   streamdiff__v1__succession_response__init
+                     (Streamdiff__V1__SuccessionResponse         *message);
+size_t streamdiff__v1__succession_response__get_packed_size
+                     (const Streamdiff__V1__SuccessionResponse   *message);
+size_t streamdiff__v1__succession_response__pack
+                     (const Streamdiff__V1__SuccessionResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__succession_response__pack_to_buffer
+                     (const Streamdiff__V1__SuccessionResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__SuccessionResponse *
+       streamdiff__v1__succession_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__succession_response__free_unpacked
+                     (Streamdiff__V1__SuccessionResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PeerMessage methods */
 void   streamdiff__v1__peer_message__init
                      (Streamdiff__V1__PeerMessage         *message);
@@ -1226,6 +1306,12 @@ void   streamdiff__v1__weight_report__free_unpacked
                       ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
+typedef void (*Streamdiff__V1__SuccessionRequest_Closure)
+                 (const Streamdiff__V1__SuccessionRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__SuccessionResponse_Closure)
+                 (const Streamdiff__V1__SuccessionResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__PeerMessage_Closure)
                  (const Streamdiff__V1__PeerMessage *message,
                   void *closure_data);
@@ -1320,6 +1406,10 @@ struct Streamdiff__V1__Peer_Service
                 const Streamdiff__V1__PatchRequest *input,
                 Streamdiff__V1__PatchReply_Closure closure,
                 void *closure_data);
+  void (*succession)(Streamdiff__V1__Peer_Service *service,
+                     const Streamdiff__V1__SuccessionRequest *input,
+                     Streamdiff__V1__SuccessionResponse_Closure closure,
+                     void *closure_data);
 };
 typedef void (*Streamdiff__V1__Peer_ServiceDestroy)(Streamdiff__V1__Peer_Service *);
 void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
@@ -1330,7 +1420,8 @@ void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
     { STREAMDIFF__V1__PEER__BASE_INIT,\
       function_prefix__ ## exchange,\
       function_prefix__ ## copy,\
-      function_prefix__ ## patch  }
+      function_prefix__ ## patch,\
+      function_prefix__ ## succession  }
 void streamdiff__v1__peer__exchange(ProtobufCService *service,
                                     const Streamdiff__V1__PeerMessage *input,
                                     Streamdiff__V1__PeerMessage_Closure closure,
@@ -1343,10 +1434,16 @@ void streamdiff__v1__peer__patch(ProtobufCService *service,
                                  const Streamdiff__V1__PatchRequest *input,
                                  Streamdiff__V1__PatchReply_Closure closure,
                                  void *closure_data);
+void streamdiff__v1__peer__succession(ProtobufCService *service,
+                                      const Streamdiff__V1__SuccessionRequest *input,
+                                      Streamdiff__V1__SuccessionResponse_Closure closure,
+                                      void *closure_data);
 
 /* --- descriptors --- */
 
 extern const ProtobufCEnumDescriptor    streamdiff__v1__peer_lane__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__succession_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__succession_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__heard_promise__descriptor;
