@@ -12,6 +12,8 @@ package enum StatusReason: Hashable, Sendable {
   case needsWriter
   /// The call has followed a redirect, and another group answers at that address.
   case otherGroup
+  /// A forced group has taken the place of the server's group.
+  case superseded
 
   static let field: String = "streamdiff-reason"
 
@@ -25,6 +27,7 @@ package enum StatusReason: Hashable, Sendable {
     case .needsOperator: "needs-operator"
     case .needsWriter: "needs-writer"
     case .otherGroup: "other-group"
+    case .superseded: "superseded"
     }
   }
 
@@ -32,7 +35,7 @@ package enum StatusReason: Hashable, Sendable {
   init?(_ text: String) {
     let keyspace = text.split(separator: " ").last.flatMap { KeyspaceName(String($0)) }
     let known: [StatusReason?] = [
-      .notVersioned, .storedDamage, .knownDamage, .needsOperator, .needsWriter, .otherGroup,
+      .notVersioned, .storedDamage, .knownDamage, .needsOperator, .needsWriter, .otherGroup, .superseded,
       keyspace.map { .missingKeyspace($0) },
     ]
     guard let reason = known.compactMap(\.self).first(where: { $0.text == text }) else { return nil }
