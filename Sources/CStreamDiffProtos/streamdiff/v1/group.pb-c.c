@@ -2260,7 +2260,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__damage__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__damage__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__change_members_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__change_members_request__field_descriptors[4] =
 {
   {
     "add",
@@ -2298,16 +2298,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__change_members_request__fi
     0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "demote",
+    4,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__ChangeMembersRequest, n_demote),
+    offsetof(Streamdiff__V1__ChangeMembersRequest, demote),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__change_members_request__field_indices_by_name[] = {
   0,   /* field[0] = add */
+  3,   /* field[3] = demote */
   1,   /* field[1] = promote */
   2,   /* field[2] = remove */
 };
 static const ProtobufCIntRange streamdiff__v1__change_members_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__change_members_request__descriptor =
 {
@@ -2317,7 +2330,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__change_members_request__descrip
   "Streamdiff__V1__ChangeMembersRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ChangeMembersRequest),
-  3,
+  4,
   streamdiff__v1__change_members_request__field_descriptors,
   streamdiff__v1__change_members_request__field_indices_by_name,
   1,  streamdiff__v1__change_members_request__number_ranges,
@@ -2375,9 +2388,42 @@ const ProtobufCMessageDescriptor streamdiff__v1__new_member__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__new_member__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-#define streamdiff__v1__change_members_response__field_descriptors NULL
-#define streamdiff__v1__change_members_response__field_indices_by_name NULL
-#define streamdiff__v1__change_members_response__number_ranges NULL
+static const ProtobufCFieldDescriptor streamdiff__v1__change_members_response__field_descriptors[2] =
+{
+  {
+    "barred",
+    1,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__ChangeMembersResponse, n_barred),
+    offsetof(Streamdiff__V1__ChangeMembersResponse, barred),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "shared",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__ChangeMembersResponse, n_shared),
+    offsetof(Streamdiff__V1__ChangeMembersResponse, shared),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__change_members_response__field_indices_by_name[] = {
+  0,   /* field[0] = barred */
+  1,   /* field[1] = shared */
+};
+static const ProtobufCIntRange streamdiff__v1__change_members_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
 const ProtobufCMessageDescriptor streamdiff__v1__change_members_response__descriptor =
 {
   PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
@@ -2386,10 +2432,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__change_members_response__descri
   "Streamdiff__V1__ChangeMembersResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ChangeMembersResponse),
-  0,
+  2,
   streamdiff__v1__change_members_response__field_descriptors,
   streamdiff__v1__change_members_response__field_indices_by_name,
-  0,  streamdiff__v1__change_members_response__number_ranges,
+  1,  streamdiff__v1__change_members_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__change_members_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

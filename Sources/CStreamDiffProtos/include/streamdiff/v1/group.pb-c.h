@@ -338,12 +338,20 @@ struct  Streamdiff__V1__ChangeMembersRequest
    */
   size_t n_promote;
   uint64_t *promote;
+  /*
+   * the group bars their keys, unless a remaining member presents them
+   */
   size_t n_remove;
   uint64_t *remove;
+  /*
+   * voters that are to become learners, one after the other
+   */
+  size_t n_demote;
+  uint64_t *demote;
 };
 #define STREAMDIFF__V1__CHANGE_MEMBERS_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__change_members_request__descriptor) \
-    , 0,NULL, 0,NULL, 0,NULL }
+    , 0,NULL, 0,NULL, 0,NULL, 0,NULL }
 
 
 /*
@@ -363,13 +371,26 @@ struct  Streamdiff__V1__NewMember
     , 0, (char *)protobuf_c_empty_string }
 
 
+/*
+ * After a removal with TLS. The key of a removed member that is in neither list can still read.
+ */
 struct  Streamdiff__V1__ChangeMembersResponse
 {
   ProtobufCMessage base;
+  /*
+   * the members whose keys the group bars
+   */
+  size_t n_barred;
+  uint64_t *barred;
+  /*
+   * those with a key that a remaining member presents
+   */
+  size_t n_shared;
+  uint64_t *shared;
 };
 #define STREAMDIFF__V1__CHANGE_MEMBERS_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__change_members_response__descriptor) \
-     }
+    , 0,NULL, 0,NULL }
 
 
 struct  Streamdiff__V1__VerifyRequest
