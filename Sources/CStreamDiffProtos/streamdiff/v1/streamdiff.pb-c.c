@@ -1283,7 +1283,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[48] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[49] =
 {
   {
     "role",
@@ -1861,6 +1861,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "top_mode",
+    80,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, top_mode),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1908,18 +1920,20 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   20,   /* field[20] = takes_snappy */
   38,   /* field[38] = takes_word_frames */
   47,   /* field[47] = takes_xxh3_signatures */
+  48,   /* field[48] = top_mode */
   1,   /* field[1] = version */
   33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[6 + 1] =
 {
   { 1, 0 },
   { 29, 24 },
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 48 }
+  { 80, 48 },
+  { 0, 49 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1929,10 +1943,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  48,
+  49,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  5,  streamdiff__v1__hello__number_ranges,
+  6,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
