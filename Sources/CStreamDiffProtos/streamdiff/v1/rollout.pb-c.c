@@ -1724,7 +1724,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__health__descriptor
   streamdiff__v1__machine_report__health__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[28] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[29] =
 {
   {
     "name",
@@ -2062,6 +2062,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "work_steps",
+    29,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, work_steps),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -2092,11 +2104,12 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   20,   /* field[20] = takes_retries */
   24,   /* field[24] = turn */
   23,   /* field[23] = warnings */
+  28,   /* field[28] = work_steps */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 28 }
+  { 0, 29 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -2106,7 +2119,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  28,
+  29,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -2732,7 +2745,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__fleet_warning__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__fleet_warning__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_group__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_group__field_descriptors[6] =
 {
   {
     "channel",
@@ -2794,10 +2807,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_group__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "ended",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutGroup, ended),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_group__field_indices_by_name[] = {
   0,   /* field[0] = channel */
   4,   /* field[4] = counts */
+  5,   /* field[5] = ended */
   3,   /* field[3] = other_content */
   1,   /* field[1] = target */
   2,   /* field[2] = version */
@@ -2805,7 +2831,7 @@ static const unsigned streamdiff__v1__rollout_group__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__rollout_group__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_group__descriptor =
 {
@@ -2815,7 +2841,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_group__descriptor =
   "Streamdiff__V1__RolloutGroup",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutGroup),
-  5,
+  6,
   streamdiff__v1__rollout_group__field_descriptors,
   streamdiff__v1__rollout_group__field_indices_by_name,
   1,  streamdiff__v1__rollout_group__number_ranges,
@@ -3062,7 +3088,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__rollout_machine__state__descriptor
   streamdiff__v1__rollout_machine__state__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_machine__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_machine__field_descriptors[5] =
 {
   {
     "held",
@@ -3112,17 +3138,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_machine__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "standstill_ms",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutMachine, standstill_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_machine__field_indices_by_name[] = {
   0,   /* field[0] = held */
   3,   /* field[3] = other_content */
+  4,   /* field[4] = standstill_ms */
   1,   /* field[1] = state */
   2,   /* field[2] = target */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_machine__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor =
 {
@@ -3132,14 +3171,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor =
   "Streamdiff__V1__RolloutMachine",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutMachine),
-  4,
+  5,
   streamdiff__v1__rollout_machine__field_descriptors,
   streamdiff__v1__rollout_machine__field_indices_by_name,
   1,  streamdiff__v1__rollout_machine__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__rollout_machine__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[10] =
 {
   {
     "report",
@@ -3237,6 +3276,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "unchanged_ms",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, unchanged_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "restarts",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, restarts),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
   3,   /* field[3] = age_ms */
@@ -3246,12 +3309,14 @@ static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
   5,   /* field[5] = name_is_shared */
   4,   /* field[4] = reloaded */
   0,   /* field[0] = report */
+  9,   /* field[9] = restarts */
   6,   /* field[6] = span_ms */
+  8,   /* field[8] = unchanged_ms */
 };
 static const ProtobufCIntRange streamdiff__v1__held_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
 {
@@ -3261,7 +3326,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
   "Streamdiff__V1__HeldReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeldReport),
-  8,
+  10,
   streamdiff__v1__held_report__field_descriptors,
   streamdiff__v1__held_report__field_indices_by_name,
   1,  streamdiff__v1__held_report__number_ranges,

@@ -433,10 +433,14 @@ struct  Streamdiff__V1__MachineReport
    * absent until --health has failed for 5 s. It changes no state, because a start may be slow
    */
   Streamdiff__V1__MachineReport__FailingCheck *failing_check;
+  /*
+   * rises while a long build reads or writes files, even if nothing is downloaded
+   */
+  uint32_t work_steps;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0, NULL }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -633,10 +637,14 @@ struct  Streamdiff__V1__RolloutGroup
    */
   protobuf_c_boolean other_content;
   Streamdiff__V1__RolloutCounts *counts;
+  /*
+   * those of the silent machines that have ended at a signal
+   */
+  uint32_t ended;
 };
 #define STREAMDIFF__V1__ROLLOUT_GROUP__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_group__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, 0, NULL }
+    , (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__RolloutCounts
@@ -700,10 +708,14 @@ struct  Streamdiff__V1__RolloutMachine
    * as in RolloutGroup
    */
   protobuf_c_boolean other_content;
+  /*
+   * For how long a following machine has been behind without progress. 0 while a batch or --spread makes it wait.
+   */
+  uint32_t standstill_ms;
 };
 #define STREAMDIFF__V1__ROLLOUT_MACHINE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_machine__descriptor) \
-    , NULL, STREAMDIFF__V1__ROLLOUT_MACHINE__STATE__CURRENT, 0, 0 }
+    , NULL, STREAMDIFF__V1__ROLLOUT_MACHINE__STATE__CURRENT, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__HeldReport
@@ -738,10 +750,18 @@ struct  Streamdiff__V1__HeldReport
    * a single pull has replaced the report of a following pull that had not ended cleanly
    */
   protobuf_c_boolean hides_follower;
+  /*
+   * for how long the machine's reports had shown no progress before this one
+   */
+  uint32_t unchanged_ms;
+  /*
+   * the processes in a row that have died before their first result
+   */
+  uint32_t restarts;
 };
 #define STREAMDIFF__V1__HELD_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__held_report__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0 }
+    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*
