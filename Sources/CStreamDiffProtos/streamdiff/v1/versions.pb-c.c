@@ -1050,7 +1050,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[6] =
 {
   {
     "epochs",
@@ -1112,9 +1112,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "candidate_epoch",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Lineage, candidate_epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__lineage__field_indices_by_name[] = {
   1,   /* field[1] = ancestors */
+  5,   /* field[5] = candidate_epoch */
   4,   /* field[4] = detached_index */
   0,   /* field[0] = epochs */
   3,   /* field[3] = named_epoch */
@@ -1123,7 +1136,7 @@ static const unsigned streamdiff__v1__lineage__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__lineage__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
 {
@@ -1133,7 +1146,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
   "Streamdiff__V1__Lineage",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Lineage),
-  5,
+  6,
   streamdiff__v1__lineage__field_descriptors,
   streamdiff__v1__lineage__field_indices_by_name,
   1,  streamdiff__v1__lineage__number_ranges,

@@ -209,10 +209,14 @@ struct  Streamdiff__V1__Lineage
    * where the keyspace was detached from a mirror, which counts as a restore of its source
    */
   uint64_t detached_index;
+  /*
+   * in which the rollout of the tag began; 0 without one, or if it is forgotten
+   */
+  uint64_t candidate_epoch;
 };
 #define STREAMDIFF__V1__LINEAGE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__lineage__descriptor) \
-    , 0,NULL, 0,NULL, 0, 0, 0 }
+    , 0,NULL, 0,NULL, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__TagMove
