@@ -60,7 +60,7 @@ package final class ReplicaStatus: Sendable {
   private let logBytes: Atomic<UInt64>
   /// Whether this replica leads and has applied what was committed before its term. Tasks wait here for that, or for the end.
   private let leads = AsyncCondition(false)
-  /// Since when this replica knows no leader that serves; `nil` while it knows one. Held calls wait here.
+  /// Since when this replica knows no leader that serves, or since its own election; `nil` while it knows one. Held calls wait here.
   package let leaderlessSince: AsyncCondition<Duration?> = AsyncCondition(.zero)
 
   init(
@@ -173,6 +173,8 @@ package final class ReplicaStatus: Sendable {
   }
 
   func update(_ raft: RaftCore.Status, peers: [PeerStatus], voting: Members, now: Duration) {
+    // However long the election took, its winner holds calls until it has committed the first entry of its term.
+    if raft.role == .leader, self.raft.role != .leader { leaderlessSince.update { $0 = now } }
     content.withLock { ($0.raft, $0.peers, $0.voting) = (raft, peers, voting) }
     let hasLeader = raft.role == .leader ? leads.withLock { $0 } : raft.leader != .none
     if hasLeader != leaderlessSince.withLock({ $0 == nil }) {
