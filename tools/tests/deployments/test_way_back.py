@@ -8,6 +8,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -51,16 +52,16 @@ def fill(machine, disk, resource="blocks"):
     if machine.pull.process.poll() is None and machine.follows:
         wait_until_idle(machine.pull.process.pid)
     os.sync()
-    with contextlib.suppress(OSError):
-        for number in range(512 if resource == "inodes" else 0):
-            (disk / f"session-{number}").touch()
     for size in (1 << 20, 4096, 4096) if resource == "blocks" else ():
         with contextlib.suppress(OSError), open(disk / "log", "ab", buffering=0) as log:
             while log.write(bytes(size)):
                 pass
         os.sync()
+    # A file cannot take the last block if it also needs one for its extents. A directory can.
+    create = Path.mkdir if resource == "blocks" else Path.touch
     with pytest.raises(OSError) as refusal:
-        (disk / "probe").mkdir()
+        for number in range(512):
+            create(disk / f"session-{number}")
     assert refusal.value.errno == errno.ENOSPC
 
 
@@ -108,7 +109,7 @@ def test_a_full_disk_blocks_no_rollback_and_loses_no_excluded_file(machine, ext4
     machine.says("switched back to v1 and waits for another version")
     assert machine.ran("exec") == [1, 2, 1]
     for ballast in [*ext4.glob("session-*"), *ext4.glob("log")]:
-        ballast.unlink()
+        (Path.rmdir if ballast.is_dir() else Path.unlink)(ballast)
     machine.deploy(3)
     machine.deploy(4)
     assert {b"old", b"gone"} <= contents(machine.dest / "set-aside")

@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 from broken_disk_shim import shim
+from idle_processes import wait_until_idle
 from old_layouts import refuse_packs
 from replica_group import Group
 from retries import eventually
@@ -45,10 +46,15 @@ def leave_free(server, mebibytes):
     disk = server.data_dir.parent
 
     def is_noticed():
+        # A flush after an earlier command takes several MiB, which the ballast gives back.
+        wait_until_idle(server.pid)
         with open(disk / "ballast", "ab", buffering=0) as file, contextlib.suppress(OSError):
-            file.write(bytes(max(0, shutil.disk_usage(disk).free - mebibytes * MIB)))
+            surplus = shutil.disk_usage(disk).free - mebibytes * MIB
+            file.truncate(max(0, file.tell() + min(0, surplus)))
+            file.write(bytes(max(0, surplus)))
+        left = shutil.disk_usage(disk).free / MIB
         free = re.search(r"only ([\d.]+) MiB", status(server)["read_only"] or "")
-        return free and float(free[1]) <= mebibytes
+        return free and left - 0.5 <= float(free[1]) <= mebibytes
 
     wait_until(is_noticed, 30, "the disk floor", pause=0.1)
 
