@@ -5,7 +5,9 @@ import os
 import pty
 import random
 import re
+import select
 import subprocess
+import time
 
 import pytest
 
@@ -124,6 +126,18 @@ def test_a_transfer_shorter_than_the_interval_writes_nothing(server, tmp_path, m
     assert run("pull", tmp_path / "dest", "--atomic", server=server).stderr == ""
 
 
+def watch_terminal(screen, shown, pattern):
+    """Adds a terminal's output to `shown` until that has the pattern."""
+    deadline = time.monotonic() + 90
+    # Reading fails once the command has ended.
+    with contextlib.suppress(OSError):
+        while not re.search(pattern, shown) and time.monotonic() < deadline:
+            if select.select([screen], [], [], 1)[0]:
+                shown += screen.read(4096)
+    assert re.search(pattern, shown), shown
+    return shown
+
+
 def test_a_terminal_shows_the_total_and_the_time_left(server, source, tmp_path):
     holds = [Hold(500_000, replies=True), Hold(1_000_000, replies=True)]
     frames = [rb"receiving  \S+ kB of 2.0 MB  \d+ %", rb"of 2.0 MB  \d+ %  \S+ k?M?B/s  \d+:\d\d left  \[#+-+\]"]
@@ -134,14 +148,12 @@ def test_a_terminal_shows_the_total_and_the_time_left(server, source, tmp_path):
             os.close(terminal)
             try:
                 shown = b""
-                # Reading fails if the pull ends first.
                 for hold, frame in zip(holds, frames, strict=True):
-                    while not re.search(frame, shown):
-                        shown += output.read(4096)
+                    shown = watch_terminal(output, shown, frame)
                     hold.resume()
-                while b"root " not in shown:
-                    shown += output.read(4096)
+                shown = watch_terminal(output, shown, rb"root \w+")
             finally:
                 pull.kill()
     bars, summary = shown.rsplit(b"\r\x1b[K", 1)
-    assert summary.startswith(b"pulled default") and b"\n" not in bars
+    assert b"\n" not in bars, shown
+    assert summary.startswith(b"pulled default"), shown
