@@ -195,6 +195,7 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var named: NameOption
     @Argument(help: Versions.nameHelp) var first: String
     @Argument(help: ArgumentHelp("The tags or channels.", valueName: "tag")) var others: [String] = []
+    @Flag(help: "Skip tags that do not exist, even if the keyspace does not.") var ifExists = false
     @OptionGroup var consent: RemovalConsent
 
     var nameOperand: String? { others.isEmpty ? nil : first }
@@ -204,21 +205,51 @@ struct Versions: AsyncParsableCommand {
 
     func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       var log = VersionLog()
-      if names.count > 1 {
-        // A mistyped name removes nothing, so that the command can be repeated.
-        log = try await versions.log()
-        if let missing = names.first(where: { name in !log.versions.contains { $0.tags.contains(name) } }) {
-          throw ClientFailure(.failed, "nothing was removed, because \(keyspace.name) has no tag \(missing)")
-            .with(.listVersions)
-        }
+      var missing: [String] = []
+      if ifExists || names.count > 1 {
+        log = try await history(of: versions)
+        missing = names.filter { name in !log.versions.contains { $0.tags.contains(name) } }
       }
+      if !ifExists, let name = missing.first {
+        // A mistyped name removes nothing, so that the command can be repeated.
+        throw ClientFailure(.failed, "nothing was removed, because \(keyspace.name) has no tag \(name)")
+          .with(.listVersions)
+      }
+      let present: [String] = names.filter { !missing.contains($0) }
       let stable = VersionTag.stable.description
-      if names.contains(stable) { try await confirmRemovalOfStable(versions) }
+      if present.contains(stable) { try await confirmRemovalOfStable(versions) }
       // The server may refuse `stable`, so it goes first.
-      let others: [String] = Set(names).subtracting([stable]).sorted()
-      for name in names.contains(stable) ? [stable] + others : others { log = try await versions.untag(name) }
-      let removed = "the tag\(names.count > 1 ? "s" : "") \(names.joined(separator: ", "))"
-      print(log.json, or: "removed \(removed) from \(keyspace.name); \(log.summary)")
+      let others: [String] = Set(present).subtracting([stable]).sorted()
+      for name in present.contains(stable) ? [stable] + others : others {
+        log = try await remove(name, from: versions)
+      }
+      var report: [String] = []
+      if !missing.isEmpty {
+        report.append("\(keyspace.name) has no tag \(missing.joined(separator: " or "))")
+      }
+      if !present.isEmpty {
+        let removed = "the tag\(present.count > 1 ? "s" : "") \(present.joined(separator: ", "))"
+        report.append("removed \(removed) from \(keyspace.name); \(log.summary)")
+      }
+      print(log.json, or: report.joined(separator: "; "))
+    }
+
+    /// With `--if-exists`, a keyspace that is missing or has no versions has an empty history.
+    private func history(of versions: KeyspaceVersions) async throws -> VersionLog {
+      do { return try await versions.log() } catch {
+        guard ifExists, error.missingKeyspace != nil || error.isNotVersioned else { throw error }
+        return VersionLog()
+      }
+    }
+
+    /// With `--if-exists`, another command may remove the tag first.
+    private func remove(_ name: String, from versions: KeyspaceVersions) async throws -> VersionLog {
+      do { return try await versions.untag(name) } catch {
+        guard ifExists, error.kind == .failed else { throw error }
+        let log = try await history(of: versions)
+        if log.versions.contains(where: { $0.tags.contains(name) }) { throw error }
+        return log
+      }
     }
 
     private func confirmRemovalOfStable(_ versions: KeyspaceVersions) async throws {
