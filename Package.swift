@@ -49,6 +49,7 @@ let package = Package(
     .systemLibrary(name: "CInet"),
     .target(name: "CLinux"),
     .target(name: "CThreadPriority"),
+    .target(name: "CMemoryLimit"),
     .target(name: "CCurl"),
     .target(name: "CIPSecMB"),
     .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb"), .linkedLibrary("isal")]),
@@ -137,7 +138,7 @@ let package = Package(
       name: "streamdiff",
       dependencies: [
         "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService", "StreamDiffStores",
-        "StreamDiffRepository", "StreamDiffSync", "CThreadPriority",
+        "StreamDiffRepository", "StreamDiffSync", "CThreadPriority", "CMemoryLimit",
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "NIOCore", package: "swift-nio"),

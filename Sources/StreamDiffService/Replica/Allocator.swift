@@ -1,5 +1,6 @@
 import CJemalloc
 import StreamDiffCore
+import StreamDiffSync
 
 /// The program is linked with jemalloc: with glibc's, a group took a quarter fewer writes, since messages,
 /// entries and batches are freed by other threads than those that allocate them.
@@ -11,8 +12,9 @@ public enum Allocator {
   public static func configure() {
     write("arenas.dirty_decay_ms", decayMilliseconds)  // of heaps that are made from now on
     write("arena.0.dirty_decay_ms", decayMilliseconds)  // of the first, which exists
-    // Otherwise a process that has nothing to do gives nothing back.
-    write("background_thread", true)
+    // Otherwise a process that has nothing to do gives nothing back. Under a low limit, their stacks would cost more, and jemalloc
+    // would try for ever to start them.
+    write("background_thread", HostResources.mappableBytes >= 1 << 30)
   }
 
   /// Keeps freed blocks of 8 MiB or more for as long as smaller ones. jemalloc would return them to the system at once, so

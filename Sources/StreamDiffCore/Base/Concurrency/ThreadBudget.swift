@@ -38,6 +38,22 @@ package struct ThreadBudget: Hashable, Sendable {
   /// With fewer descriptors, not even one event loop and one connection fit.
   package static let leastDescriptors: Int = descriptorsPerLoop + otherDescriptors
 
+  /// The directories of a process's control group and its ancestors, below the mount of their hierarchy. See cgroups(7).
+  /// - Parameters:
+  ///   - controller: one of the first version, such as "memory"; "" for the second version.
+  ///   - lines: those of `/proc/self/cgroup`, such as `4:cpu,cpuacct:/system.slice/web.service`.
+  /// - Returns: "" for the top comes first. A container may have its own group there.
+  package static func groups(of controller: Substring, in lines: [Substring]) -> [String] {
+    let rows = lines.map { $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false) }
+    let own = rows.first { fields in
+      fields.count == 3
+        && fields[1].split(separator: ",", omittingEmptySubsequences: false).contains(controller)
+    }
+    var groups = [""]
+    for name in own?[2].split(separator: "/") ?? [] { groups.append("\(groups[groups.count - 1])/\(name)") }
+    return groups
+  }
+
   /// Reads the `cpu.max` of a control group, or the quota and the period of its first version, joined by a space.
   /// - Returns: `nil` for no limit.
   package static func quota(in text: Substring) -> Double? {

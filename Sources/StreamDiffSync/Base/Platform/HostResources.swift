@@ -1,6 +1,7 @@
 import CLinux
 import Glibc
 package import StreamDiffCore
+import StreamDiffTransport
 
 /// What the host and the control groups allow this process. Reading them blocks briefly.
 package enum HostResources {
@@ -12,17 +13,22 @@ package enum HostResources {
   /// The threads that work on one transfer at the same time.
   static let width: Int = budget.width(upTo: ThreadBudget.clientCap)
 
-  /// The machine's memory, or the lowest limit of the process's control group and its ancestors.
+  /// The machine's memory, or the lowest limit of the process, its control group and that group's ancestors. Above `memory.high`,
+  /// the kernel throttles the group.
   package static var memoryBytes: Int {
-    let files = groups.map { "\($0)/memory.max" } + ["\(root)/memory/memory.limit_in_bytes"]
     let physical = sysconf(Int32(_SC_PHYS_PAGES)) * sysconf(Int32(_SC_PAGESIZE))
-    return files.flatMap(lines).compactMap { Int($0) }.reduce(physical, min)
+    let limits =
+      numbers(in: ["memory.max", "memory.high"]) + numbers(in: ["memory.limit_in_bytes"], of: "memory")
+    return limits.reduce(min(physical, mappableBytes), min)
   }
+
+  /// The lower of `ulimit -d` and `ulimit -v`. Both count the whole stack of each thread.
+  package static var mappableBytes: Int { min(softLimit(RLIMIT_DATA), softLimit(RLIMIT_AS)) }
 
   /// Whether a limit on processes or on address space is so low that a few dozen threads may exceed it.
   package static var mayLackThreads: Bool {
-    let files = groups.map { "\($0)/pids.max" } + ["\(root)/pids/pids.max"]
-    let processes = files.flatMap(lines).compactMap { Int($0) }.reduce(softLimit(__RLIMIT_NPROC), min)
+    let limits = numbers(in: ["pids.max"]) + numbers(in: ["pids.max"], of: "pids")
+    let processes = limits.reduce(softLimit(__RLIMIT_NPROC), min)
     return processes < 1024 || softLimit(RLIMIT_AS) < 4 << 30
   }
 
@@ -35,18 +41,28 @@ package enum HostResources {
   }
 
   private static var quota: Double? {
-    let first = ["quota", "period"].flatMap { lines(of: "\(root)/cpu/cpu.cfs_\($0)_us") }.joined(
-      separator: " ")
-    return (groups.flatMap { lines(of: "\($0)/cpu.max") } + [first[...]]).compactMap(ThreadBudget.quota).min()
+    let first: [Substring] = groups(of: "cpu").map { group in
+      let parts = ["quota", "period"].flatMap { lines(of: "\(group)/cpu.cfs_\($0)_us") }
+      return parts.joined(separator: " ")[...]
+    }
+    let second: [Substring] = groups(of: "").flatMap { lines(of: "\($0)/cpu.max") }
+    return (first + second).compactMap(ThreadBudget.quota).min()
   }
 
+  private static let memberships: [Substring] = lines(of: "/proc/self/cgroup")
+
   /// The directories of the process's control group and its ancestors.
-  private static let groups: [String] = {
-    let own = lines(of: "/proc/self/cgroup").first { $0.hasPrefix("0::") }
-    return (own?.split(separator: "/").dropFirst() ?? []).reduce(into: [root]) {
-      $0.append("\($0[$0.count - 1])/\($1)")
-    }
-  }()
+  /// - Parameter controller: one of cgroup v1, or "" for v2.
+  private static func groups(of controller: Substring) -> [String] {
+    let mount = controller.isEmpty ? root : "\(root)/\(controller)"
+    return ThreadBudget.groups(of: controller, in: memberships).map { mount + $0 }
+  }
+
+  /// The limits that these files of all those groups have.
+  private static func numbers(in files: [String], of controller: Substring = "") -> [Int] {
+    let paths: [String] = groups(of: controller).flatMap { group in files.map { "\(group)/\($0)" } }
+    return paths.flatMap(lines).compactMap { Int($0) }
+  }
 
   private static func softLimit(_ resource: __rlimit_resource) -> Int {
     var limits = rlimit()
@@ -55,12 +71,11 @@ package enum HostResources {
   }
 
   /// - Returns: nothing if the file cannot be read.
-  private static func lines(of path: String) -> [Substring] {
+  static func lines(of path: String) -> [Substring] {
     let descriptor = open(path, O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { return [] }
     defer { close(descriptor) }
-    var buffer = [UInt8](repeating: 0, count: 4096)
-    let count = buffer.withUnsafeMutableBytes { read(descriptor, $0.baseAddress, $0.count) }
-    return String(decoding: buffer.prefix(max(0, count)), as: UTF8.self).split(separator: "\n")
+    let bytes: [UInt8] = readToEnd(descriptor, limit: 64 << 20) ?? []
+    return String(decoding: bytes, as: UTF8.self).split(separator: "\n")
   }
 }
