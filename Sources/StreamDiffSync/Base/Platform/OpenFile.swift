@@ -66,7 +66,8 @@ struct FileStamp: Hashable {
     let inode: UInt64
   }
 
-  private let device: UInt64
+  /// Valid until the file system is unmounted. A cache file has a name in its place; see `StoredDevices`.
+  var device: UInt64
   private let inode: UInt64
   let size: UInt64
   /// The number of the inode's names.

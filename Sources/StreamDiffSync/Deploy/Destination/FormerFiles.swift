@@ -15,7 +15,8 @@ struct FormerFiles {
 
   /// In key order.
   func load(of tree: TreeName) -> [DirectoryEntry] {
-    files.peek(tree.digest, limit: 1 << 30).flatMap(CachedScan.init(decoding:))?.knownFiles ?? []
+    guard let bytes = files.peek(tree.digest, limit: 1 << 30) else { return [] }
+    return CachedScan(decoding: bytes, of: [place(of: tree)])?.knownFiles ?? []
   }
 
   /// - Parameter entries: cacheable ones. They replace those with the same paths.
@@ -49,11 +50,14 @@ struct FormerFiles {
   private func save(_ entries: [DirectoryEntry], of tree: TreeName) {
     guard fileSizeLimit == .max else { return }
     try? files.replace(tree.digest, isDurable: false) {
-      try CachedScan.write(entries, MerkleTree(), to: SpillFile($0, path: files.path(of: tree.digest)))
+      try CachedScan.write(
+        entries, MerkleTree(), of: [place(of: tree)], to: SpillFile($0, path: files.path(of: tree.digest)))
     }
   }
 
   private func open(_ tree: TreeName) -> RootedDirectory? {
-    try? RootedDirectory(opening: TreeLocation(directory: Deployment.path(of: tree.description, in: path)))
+    try? RootedDirectory(opening: TreeLocation(directory: place(of: tree)))
   }
+
+  private func place(of tree: TreeName) -> String { Deployment.path(of: tree.description, in: path) }
 }

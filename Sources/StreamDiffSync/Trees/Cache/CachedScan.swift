@@ -13,6 +13,7 @@ import StreamDiffCore
 /// Integers are little-endian, and byte strings follow their length as u16. A piece's CRC32C is 0 if it is not known.
 /// Flag 16 is `DirectoryEntry.showsMappedWrites`; releases without it ignore it, and never set it.
 /// A file that uses flag 8 begins with "SDSCAN03", so that releases without that flag ignore it.
+/// `StoredDevices` explains the device of a stamp.
 /// Change the magic whenever the division into pieces or the encoding of records changes.
 package struct CachedScan: Sendable {
   private static let magic = Array("SDSCAN02".utf8)
@@ -26,6 +27,8 @@ package struct CachedScan: Sendable {
   var written = WrittenFiles()
   /// See `ScanOptions.isSource`.
   var isForSource = false
+  /// Whether its file should be written again, because the next mount may void the stamps there.
+  private(set) var hasDeviceNumbers: Bool = false
 
   package var count: Int { entries.count }
   /// The files that a scan takes for known while they have the same stamps.
@@ -131,25 +134,22 @@ package struct CachedScan: Sendable {
       next += 1
     }
     for entry in entries[next...] { touch(entry) }
-    return (DirectoryContent(current, refreshing: tree), hasNewStamps || !tree.isClean)
+    return (DirectoryContent(current, refreshing: tree), hasNewStamps || hasDeviceNumbers || !tree.isClean)
   }
 
   // MARK: Decoding
 
+  /// - Parameter trees: the directories that may have the files. It blocks if there are any.
   /// - Returns: `nil` for a damaged file, or one of another version.
-  package init?(decoding bytes: [UInt8]) {
+  package init?(decoding bytes: [UInt8], of trees: [String] = []) {
     let magic = bytes.starts(with: Self.magic) ? Self.magic : Self.magicWithWrittenFiles
     guard var reader = LittleEndianReader(file: bytes, magic: magic) else { return nil }
     guard let count = reader.u64(), count <= reader.remaining / 6 else { return nil }
     entries.reserveCapacity(Int(count))
     for index in 0..<Int(count) {
-      guard var entry = Self.entry(from: &reader),
+      guard let entry = Self.entry(from: &reader),
         index == 0 || KeyOrder.precedes(entries[index - 1].path, entry.path)
       else { return nil }
-      if entry.awaitsConfirmation {
-        written.add(entry)
-        entry.stamp = nil
-      }
       entries.append(entry)
     }
     var leaves: [MerkleTree.LeafRecord] = []
@@ -161,6 +161,16 @@ package struct CachedScan: Sendable {
       leaves.append(leaf)
     }
     tree = MerkleTree(leaves: leaves)
+    var devices = StoredDevices(in: trees)
+    for index in entries.indices {
+      guard let stored = entries[index].stamp else { continue }
+      if !StoredDevices.isName(stored.device) { hasDeviceNumbers = true }
+      let stamp = devices.restoring(stored, among: entries)
+      entries[index].stamp = stamp
+      guard entries[index].awaitsConfirmation else { continue }
+      written.add(entries[index])
+      entries[index].stamp = nil
+    }
   }
 
   private static func entry(from reader: inout LittleEndianReader) -> DirectoryEntry? {
@@ -227,9 +237,12 @@ package struct CachedScan: Sendable {
 
   // MARK: Encoding
 
-  static func write(_ entries: some Collection<DirectoryEntry>, _ tree: MerkleTree, to file: SpillFile)
-    throws(FileError)
-  {
+  /// - Parameter trees: the directories that may have the files.
+  static func write(
+    _ entries: some Collection<DirectoryEntry>, _ tree: MerkleTree, of trees: [String] = [],
+    to file: SpillFile
+  ) throws(FileError) {
+    var devices = StoredDevices(in: trees)
     var writer = SpillWriter(file)
     var checksum = CRC32C.empty
     func append(_ body: (inout [UInt8]) -> Void) throws(FileError) {
@@ -242,7 +255,9 @@ package struct CachedScan: Sendable {
     let magic = entries.contains(where: \.awaitsConfirmation) ? magicWithWrittenFiles : magic
     try append { $0 += magic + [UInt8](littleEndian: UInt64(entries.count)) }
     for entry in entries {
-      try append { appendHead(of: entry, to: &$0) }
+      let known = entry.isCacheable || entry.awaitsConfirmation ? entry.stamp : nil
+      let stored = known.map { devices.storing($0, among: entries) }
+      try append { appendHead(of: entry, stamped: stored, to: &$0) }
       for piece in entry.file?.pieces ?? [] {
         try append {
           piece.item.append(to: &$0)
@@ -260,8 +275,10 @@ package struct CachedScan: Sendable {
     try writer.flush()
   }
 
-  private static func appendHead(of entry: DirectoryEntry, to bytes: inout [UInt8]) {
-    let stamp = entry.isCacheable ? entry.stamp : nil
+  private static func appendHead(
+    of entry: DirectoryEntry, stamped stored: FileStamp?, to bytes: inout [UInt8]
+  ) {
+    let stamp = entry.isCacheable ? stored : nil
     bytes.append(entry.path, prefix: .u16)
     bytes.append(littleEndian: entry.mode)
     bytes.append(entry.kind.rawValue)
@@ -273,7 +290,7 @@ package struct CachedScan: Sendable {
     entry.attributes?.append(to: &bytes)
     if let bits = entry.accessListBits { bytes.append(littleEndian: bits) }
     if entry.awaitsConfirmation, let fingerprint = entry.file?.fingerprint {
-      entry.stamp?.append(to: &bytes)
+      stored?.append(to: &bytes)
       bytes.append(littleEndian: fingerprint.rawValue)
     }
     switch entry.content {

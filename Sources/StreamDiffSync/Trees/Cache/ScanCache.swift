@@ -49,6 +49,8 @@ struct ScanCacheFile: Sendable {
 
   let directory: String
   private let name: Digest
+  /// Where its files are. The tree of a deployment may become the current one before its cache is saved.
+  private let trees: [String]
   private var files: PrivateDirectory { PrivateDirectory(directory, suffix: Self.suffix) }
   private var path: String { files.path(of: name) }
   /// For a base, the file from the time when it was a searched source. A base is not searched, so it never writes that file.
@@ -71,6 +73,8 @@ struct ScanCacheFile: Sendable {
     let identity =
       (options.cache.isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
+    trees =
+      options.cache.isOfDeployment ? [resolved, "\(PathText.split(given).directory)/current"] : [resolved]
     let name = SHA256.digest(identity)
     let searched = options.cache.secrets.map { SHA256.digest(name.bytes + $0.id.bytes) }
     if let searched, options.isSource {
@@ -96,7 +100,7 @@ struct ScanCacheFile: Sendable {
   func load() -> CachedScan? { searchedName.flatMap(load(named:)) ?? load(named: name) }
 
   private func load(named name: Digest) -> CachedScan? {
-    files.read(name, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0) }
+    files.read(name, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0, of: trees) }
   }
 
   func save(_ content: DirectoryContent) {
@@ -108,7 +112,7 @@ struct ScanCacheFile: Sendable {
     }
     files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes)
     try? files.replace(name, isDurable: false) {
-      try CachedScan.write(content.entries, content.tree, to: SpillFile($0, path: path))
+      try CachedScan.write(content.entries, content.tree, of: trees, to: SpillFile($0, path: path))
     }
   }
 

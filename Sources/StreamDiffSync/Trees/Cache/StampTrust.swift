@@ -18,6 +18,7 @@ struct StampTrust {
   static let ext4: UInt32 = 0xef53
   static let xfs: UInt32 = 0x5846_5342
   static let btrfs: UInt32 = 0x9123_683e
+  static let nfs: UInt32 = 0x6969
   private static let tmpfs: UInt32 = 0x0102_1994
   private static let overlayfs: UInt32 = 0x794c_7630
   /// File systems with a real ctime and stable inode numbers, by their magic in statfs(2). FAT, many FUSE file systems and
@@ -26,8 +27,7 @@ struct StampTrust {
     ext4, xfs, btrfs,
     0x2fc1_2fc1,  // ZFS
     0xf2f5_2010,  // F2FS
-    tmpfs, overlayfs,
-    0x6969,  // NFS
+    tmpfs, overlayfs, nfs,
   ]
 
   /// FS_IOC_FIEMAP and FIEMAP_FLAG_SYNC, which Swift does not import.

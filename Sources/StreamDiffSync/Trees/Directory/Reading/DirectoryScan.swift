@@ -79,7 +79,10 @@ struct DirectoryScan {
       let content = try await FileThreads.run {
         earlier.unchangedContent(walk.found, in: try RootedDirectory(opening: location))
       }
-      if let content { return result(of: walk, content, unread: [], cache) }
+      if let content {
+        if earlier.hasDeviceNumbers { await FileThreads.run { cache?.save(content) } }
+        return result(of: walk, content, unread: [], cache)
+      }
     }
     let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier ?? known, meter) {
       if walk.unread.isEmpty { options.willRead?(GrowingSource(files: $0, location: location)) }
