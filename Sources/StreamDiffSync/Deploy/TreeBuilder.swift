@@ -194,7 +194,7 @@ struct TreeBuilder {
     try await checkKeyspace()
     if let claim = options.claim, Deployment.exists(at: path) {
       try await FileThreads.run { () throws in
-        try claim.require(TreeLocation(directory: path).pinned(), isDryRun: true)
+        try claim.require(TreeLocation(directory: path).pinned(), isDryRun: true, opener: nil)
       }
     }
     let current = await FileThreads.run { Deployment.liveTrees(at: path).current }

@@ -16,7 +16,7 @@ import Synchronization
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
 ///                              remembers, seals/: each `TreeSeal`, former/: the `FormerFiles`, the `RecordFile`,
 ///                              `carrying` and reserve/: see `InPlaceSwitch`, `order`: a link that holds the `TreeOrder`,
-///                              and `activated`: a link to the last tree whose command succeeded
+///                              `lock`: see `DestinationLock`, and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
@@ -48,12 +48,12 @@ final class Deployment: Sendable {
   init(at path: String, under claim: DestinationClaim? = nil) throws(FileError) {
     self.path = path
     lock = try DestinationLock(
-      try TreeLocation(directory: path).pinned(creating: true), isDryRun: false, under: claim)
-    if !Self.exists(at: path) {
-      for name in [Self.currentLink, Self.trees] where has(name) { throw foreign(name) }
-      try makeDirectory(Self.state, mode: 0o700)
+      try TreeLocation(directory: path).pinned(creating: true), isDryRun: false, under: claim
+    ) { (directory, path) throws(FileError) in try Self.openLockFile(in: directory, at: path) }
+    refreshNames()
+    if has(Self.currentLink), target(of: Self.currentLink) == nil {
+      throw Self.foreign(Self.currentLink, in: path)
     }
-    if has(Self.currentLink), target(of: Self.currentLink) == nil { throw foreign(Self.currentLink) }
     try checkOwner()
     try unsyncedMark.recover { () throws(FileError) in try sync() }
     // The mode of DEST decides who may read, as after an ordinary pull.
@@ -346,7 +346,13 @@ final class Deployment: Sendable {
   }
 
   func retire(_ name: String) throws(FileError) {
-    try rename(name, to: "\(Self.trees)\(Self.removing)\(UInt64.random(in: 0 ... .max))")
+    do {
+      try rename(name, to: "\(Self.trees)\(Self.removing)\(UInt64.random(in: 0 ... .max))")
+    } catch {
+      // overlayfs renames no directory of an image's layer.
+      guard error.errorNumber == EXDEV else { throw error }
+      try root.removeTree(Array("\(name)/".utf8))
+    }
   }
 
   /// The number of trees whose removal has begun.
@@ -391,11 +397,5 @@ final class Deployment: Sendable {
         "belongs to \(UserName.of(status.st_uid)), so \(UserName.own) cannot deploy here: pull as the owner, or hand "
           + "all of DEST over with `chown -hR`")
     }
-  }
-
-  private func foreign(_ name: String) -> FileError {
-    FileError(
-      .refused, path: "\(path)/\(name)",
-      "was not made by `pull --atomic`, which needs this name: move it away, or pull to another directory")
   }
 }

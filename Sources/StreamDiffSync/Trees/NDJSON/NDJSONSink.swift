@@ -85,7 +85,7 @@ public final class NDJSONSink: SyncSink {
       guard !isStream else { return nil }
       // Pulls that wait take turns by the lock of a single file, whose name in the keyspace does not matter.
       try rules.claim?.require(
-        TreeLocation(file: path, named: Array("lines".utf8)).pinned(), isDryRun: rules.isDryRun)
+        TreeLocation(file: path, named: Array("lines".utf8)).pinned(), isDryRun: rules.isDryRun, opener: nil)
       return try EntryFileWriter(path)
     }
     let bounds = await FileThreads.run { [bounds] in

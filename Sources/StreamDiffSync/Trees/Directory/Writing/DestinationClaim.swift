@@ -11,6 +11,7 @@ final class DestinationClaim: Sendable {
   private struct Request {
     let location: TreeLocation
     let isDryRun: Bool
+    let opener: DestinationLock.Opener?
   }
 
   private struct State {
@@ -26,9 +27,9 @@ final class DestinationClaim: Sendable {
   /// Blocks.
   /// - Parameter location: is pinned.
   /// - Throws: `FileError.locked` unless this claim holds the lock of `location`.
-  func require(_ location: TreeLocation, isDryRun: Bool) throws(FileError) {
+  func require(_ location: TreeLocation, isDryRun: Bool, opener: DestinationLock.Opener?) throws(FileError) {
     guard state.withLock(\.lock)?.covers(location) != true else { return }
-    state.withLock { $0.request = Request(location: location.unpinned, isDryRun: isDryRun) }
+    state.withLock { $0.request = Request(location: location.unpinned, isDryRun: isDryRun, opener: opener) }
     throw .locked(location.shownPath)
   }
 
@@ -41,7 +42,7 @@ final class DestinationClaim: Sendable {
       let borrowed =
         request.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: R_OK)
       defer { borrowed?.restore() }
-      let lock = try DestinationLock(location, isDryRun: request.isDryRun)
+      let lock = try DestinationLock(location, isDryRun: request.isDryRun, opener: request.opener)
       state.withLock { $0 = State(lock: lock) }
     } catch {
       guard error.errorNumber == ENOENT else { throw error }

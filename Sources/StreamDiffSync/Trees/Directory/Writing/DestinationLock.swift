@@ -1,40 +1,46 @@
 import Glibc
 
-/// Keeps other pulls out of a destination. The pull of a single file shares its directory, and holds a lock file.
+/// Keeps other pulls out of a destination.
+///
+/// Every pull locks the directory. NFS keeps that lock on one host, and passes only those of writable files to its server. A
+/// deployment therefore also locks a file of its state. The pull of a single file shares its directory, and holds a temporary file.
 final class DestinationLock: Sendable {
+  /// Takes the locked directory and its path, and opens a lock file that stays there.
+  typealias Opener = @Sendable (OpenFile, String) throws(FileError) -> OpenFile?
+
   let root: OpenFile
   /// `nil` for a whole directory.
   private let localName: [UInt8]?
-  private let lockFile: (name: [UInt8], file: OpenFile)?
+  private let lockFile: OpenFile?
+  /// Set if `release` removes the lock file.
+  private let temporaryName: [UInt8]?
 
   /// - Parameter claim: holds the lock in place of this object.
   /// - Throws: `.refused` while another pull holds the lock, or `claim` does not.
-  init(_ location: TreeLocation, isDryRun: Bool, under claim: DestinationClaim? = nil) throws(FileError) {
+  init(
+    _ location: TreeLocation, isDryRun: Bool, under claim: DestinationClaim? = nil, opener: Opener? = nil
+  ) throws(FileError) {
     let path = location.path
     let root = try location.openDirectory(O_RDONLY)
-    localName = location.file?.localName
+    var lockFile: OpenFile?
+    var temporaryName: [UInt8]?
     if let claim {
-      try claim.require(location, isDryRun: isDryRun)
-      (self.root, self.lockFile) = (root, nil)
-      return
-    }
-    try Self.lock(root, location.file == nil ? LOCK_EX : LOCK_SH, path: path)
-    var lockFile: (name: [UInt8], file: OpenFile)?
-    if let single = location.file, !isDryRun {
-      let shown = location.shownPath
-      while lockFile == nil {
-        let descriptor = withCString(single.lockName) {
-          openat(root.descriptor, $0, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
-        }
-        guard descriptor >= 0 else { throw .system("create", path: shown) }
-        let file = OpenFile(owning: descriptor)
-        try Self.lock(file, LOCK_EX, path: shown)
-        // The previous holder may have removed the file after we opened it.
-        if try file.status(path: shown).st_nlink > 0 { lockFile = (single.lockName, file) }
+      try claim.require(location, isDryRun: isDryRun, opener: opener)
+    } else if let single = location.file {
+      try Self.lock(root, LOCK_SH, path: path)
+      if !isDryRun {
+        lockFile = try Self.lockTemporary(single.lockName, in: root, path: location.shownPath)
+        temporaryName = single.lockName
       }
+    } else {
+      try Self.lock(root, LOCK_EX, path: path)
+      lockFile = try opener?(root, path)
+      if let lockFile { try Self.lock(lockFile, LOCK_EX, path: path) }
     }
     self.root = root
+    localName = location.file?.localName
     self.lockFile = lockFile
+    self.temporaryName = temporaryName
   }
 
   deinit { release() }
@@ -49,15 +55,47 @@ final class DestinationLock: Sendable {
 
   /// Closing the descriptors is not enough: another thread may still own them for a moment.
   func release() {
-    if let lockFile, (try? lockFile.file.status(path: ""))?.st_nlink != 0 {
-      _ = withCString(lockFile.name) { unlinkat(root.descriptor, $0, 0) }
+    if let lockFile {
+      if let temporaryName, Self.has(lockFile, name: temporaryName, in: root) {
+        _ = withCString(temporaryName) { unlinkat(root.descriptor, $0, 0) }
+      }
+      flock(lockFile.descriptor, LOCK_UN)
     }
     flock(root.descriptor, LOCK_UN)
   }
 
+  private static func lockTemporary(_ name: [UInt8], in root: OpenFile, path: String) throws(FileError)
+    -> OpenFile
+  {
+    while true {
+      let descriptor = withCString(name) {
+        openat(root.descriptor, $0, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
+      }
+      guard descriptor >= 0 else { throw .system("create", path: path) }
+      let file = OpenFile(owning: descriptor)
+      try lock(file, LOCK_EX, path: path)
+      // The previous holder may have removed the file after we opened it.
+      if has(file, name: name, in: root) { return file }
+    }
+  }
+
+  /// The number of links does not tell, because NFS renames an open file instead of removing it.
+  private static func has(_ file: OpenFile, name: [UInt8], in root: OpenFile) -> Bool {
+    var named = stat()
+    guard withCString(name, { fstatat(root.descriptor, $0, &named, AT_SYMLINK_NOFOLLOW) }) == 0 else {
+      return false
+    }
+    return (try? file.status(path: ""))?.st_ino == named.st_ino
+  }
+
   private static func lock(_ file: OpenFile, _ kind: Int32, path: String) throws(FileError) {
     guard flock(file.descriptor, kind | LOCK_NB) != 0 else { return }
-    guard errno == EWOULDBLOCK else { throw .system("lock", path: path) }
-    throw .locked(path)
+    var failure = FileError.system("lock", path: path)
+    if failure.errorNumber == EWOULDBLOCK { throw .locked(path) }
+    if [ENOLCK, ENOSYS].contains(failure.errorNumber) {
+      failure.detail +=
+        "; enable the file system's locks, or mount NFS with `nolock` if only this host pulls there"
+    }
+    throw failure
   }
 }
