@@ -116,7 +116,7 @@ extension TreeSwitcher {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error
         let advice = HoldLifts.advice(to: .leave, [HoldLifts.pattern(for: entry.path)])
-        error.detail += ". To release without it, \(advice)"
+        error.detail += ". For the publisher: to release without it, \(advice)"
         throw error
       }
     }

@@ -97,7 +97,8 @@ extension TreeSwitcher {
     let unsorted = "\(path)/\(UnversionedFiles.sortingPlace(of: tree))"
     // After a cancellation, the next pull continues.
     guard let leftovers = try? await Leftovers.reading(unsorted, named: tree, seal, local, beside: others),
-      case let place?? = await attempt({ try deployment.sort(tree, keeping: leftovers) })
+      case let place?? = await attempt({ try deployment.sort(tree, keeping: leftovers) { observer.warn($0) } }
+      )
     else { return }
     let example = leftovers.files.first.map { ", such as \(printable($0))," } ?? ""
     observer.warn("moved files that no version has\(example) to \(PathText.display(path))/\(place)")

@@ -109,25 +109,31 @@ package struct FileHold: Hashable, Sendable {
     let names = paths.prefix(2).map { MachineReport.fit($0, into: 50) }
     let list = names.joined(separator: ", ") + (paths.count > names.count ? " and more" : "")
     let leaving = HoldLifts.advice(to: .leave, patterns)
-    let sharing = "move it to \(destination)/shared while the application is stopped, and give --shared"
+    let sharing = "stop the application, move it to \(destination)/shared, and give --shared"
+    let cause: String
+    let forPublisher: String
+    let forMachine: String
     switch reason {
     case .database:
-      return "no version has its SQLite database \(list). To release without it, \(leaving). "
-        + "To keep it, \(sharing) \(names[0])"
+      cause = "no version has its SQLite database \(list)"
+      forPublisher = "to release without it, \(leaving)"
+      forMachine = "to keep it, \(sharing) \(names[0])"
     case .excludedDatabase:
-      return
-        "its excluded SQLite database \(list) can block a rollback. To release anyway, and without a database "
-        + "that is locked, \(leaving). To keep it safe, \(sharing) \(names[0]) instead of --exclude"
+      cause = "its excluded SQLite database \(list) can block a rollback"
+      forPublisher = "to release anyway (without it if it is locked), \(leaving)"
+      forMachine = "to keep it, \(sharing) \(names[0]) instead of --exclude"
     case .halfOfTree:
-      return
-        "added files are over half of it, and no pull wrote them: \(list). To release without them, \(leaving). "
-        + "To keep data, \(sharing) \(names[0])"
+      cause = "added files are over half of it, and no pull wrote them: \(list)"
+      forPublisher = "to release without them, \(leaving)"
+      forMachine = "to keep data, \(sharing) \(names[0])"
     case .noRoom(let missingBytes):
       let lack = missingBytes > 0 ? "about \(readable(bytes: missingBytes))" : "inodes"
-      return "the disk lacks \(lack), and keeps the application's \(list). To delete that, "
-        + "\(HoldLifts.advice(to: .delete, patterns)). To keep it, move it from \(destination)/set-aside and "
-        + "\(destination)/trees to another disk"
+      cause = "the disk lacks \(lack), and keeps the application's \(list)"
+      forPublisher = "to delete that, \(HoldLifts.advice(to: .delete, patterns))"
+      forMachine =
+        "to keep it, move it from \(destination)/set-aside and \(destination)/trees to another disk"
     }
+    return "\(cause). For the publisher: \(forPublisher). On the machine: \(forMachine)"
   }
 
   /// One path for the files below each top-level name, those that take most bytes first.

@@ -95,7 +95,10 @@ struct FilesInUse: Sendable {
 
   /// Whether a file is a database with any data. A file that cannot be read counts only by its name or its journal.
   static func holdsDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock]) -> Bool {
-    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
+    guard let status = try? tree.status(of: path) else {
+      return tree.hidesStatus(of: path) && (mayBeDatabase(path, size: 0) || seemsDatabase(path, in: tree))
+    }
+    guard status.st_mode & S_IFMT == S_IFREG else { return false }
     guard status.st_size > 0 else {
       return ((try? tree.status(of: WriteAheadFile.log(of: path)))?.st_size ?? 0) > 0
     }
@@ -118,7 +121,8 @@ struct FilesInUse: Sendable {
   private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock])
     -> Bool
   {
-    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
+    guard let status = try? tree.status(of: path) else { return tree.hidesStatus(of: path) }
+    guard status.st_mode & S_IFMT == S_IFREG else { return false }
     // Closing the file would drop the locks that this process has on it. A new database is empty until its first commit.
     if locks[status.st_ino]?.process == getpid() { return true }
     if status.st_size == 0 { return journals.contains { (try? tree.status(of: path + $0.utf8)) != nil } }
@@ -126,5 +130,14 @@ struct FilesInUse: Sendable {
     var start = [UInt8](repeating: 0, count: header.count)
     _ = try? start.withUnsafeMutableBytes { try file.read(into: $0, at: 0, path: "") }
     return start == header
+  }
+}
+
+extension RootedDirectory {
+  /// Tells why `status(of:)` has just failed.
+  /// - Returns: `false` if nothing is at the path.
+  func hidesStatus(of path: [UInt8]) -> Bool {
+    do { _ = try status(of: path) } catch { return error.code == .io }
+    return true
   }
 }

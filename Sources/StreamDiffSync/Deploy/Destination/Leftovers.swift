@@ -71,7 +71,7 @@ struct Leftovers: Sendable {
     shipped.sort { KeyOrder.precedes($0.path, $1.path) }
     let others = others.compactMap(Self.open)
     files = root.unlinkedFiles(beside: others, skipping: local.isDisposable).filter { path in
-      guard let status = try? root.status(of: path) else { return false }
+      guard let status = try? root.status(of: path) else { return root.hidesStatus(of: path) }
       return describe(path, status, in: root, beside: others).isLeftover
     }
     dropFilesOfReaders(in: root)

@@ -21,14 +21,16 @@ struct LiveFiles: Sendable {
     let locks = FileLock.all()
     var weight = DiskAmount.zero
     for path in leftovers.files {
-      guard let status = try? tree.status(of: path) else { continue }
+      let status = try? tree.status(of: path)
+      guard status != nil || tree.hidesStatus(of: path) else { continue }
       let database = FileNaming.database(ofJournal: path) ?? path
       if !local.contains(database), FilesInUse.holdsDatabase(database, in: tree, locks) {
-        let holdsData = status.st_size > 0 && WriteAheadFile(path)?.isIndex != true
+        let holdsData = status?.st_size != 0 && WriteAheadFile(path)?.isIndex != true
         if holdsData { files.append(ApplicationFile(database: database)) }
         continue
       }
-      guard seal != nil, leftovers.isAdded(path), !local.contains(path), !local.contains(database),
+      guard let status, seal != nil, leftovers.isAdded(path), !local.contains(path),
+        !local.contains(database),
         !planned.contains(path), (try? successor?.status(of: path)) == nil
       else { continue }
       var file = ApplicationFile(path, bytes: Self.allocatedBytes(status))

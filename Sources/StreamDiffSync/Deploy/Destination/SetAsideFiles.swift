@@ -84,10 +84,15 @@ struct SetAsideFiles: Sendable {
         failure = failure ?? error
       }
     }
-    // The listing removes the directories that are now empty.
-    for folder in UnversionedFiles(root: root).folders + SetAside(root: root).folders {
-      _ = Self.list(folder, in: root)
+    // Each call fails unless the directory is now empty. A child comes before its parent.
+    let folders = UnversionedFiles(root: root).folders + SetAside(root: root).folders
+    let parents = Set(indexes.flatMap { DirectoryKey.parents(of: places[$0]) })
+    for directory in parents.sorted(by: { $0.count > $1.count })
+    where folders.contains(where: { directory.starts(with: $0) }) {
+      guard let (parent, name) = try? root.parent(of: directory) else { continue }
+      _ = withCString(name) { unlinkat(parent.descriptor, $0, AT_REMOVEDIR) }
     }
+    root.forget()
     if let failure { throw failure }
   }
 
@@ -114,16 +119,20 @@ struct SetAsideFiles: Sendable {
     return devices[0] != devices[1]
   }
 
-  /// It walks with `removeTree`, which enters no mount, and spares every file.
+  /// Enters no mount. A bind mount may have the folder's own device.
   private static func list(_ folder: [UInt8], in root: RootedDirectory) -> [[UInt8]] {
-    var paths: [[UInt8]] = []
-    // This fails for each directory that has a file.
-    try? root.removeTree(folder) { path in
-      guard let status = try? root.status(of: folder + path) else { return true }
-      guard status.st_mode & S_IFMT != S_IFDIR else { return false }
-      paths.append(path)
-      return true
+    // `names` follows no link in the folder's place.
+    guard let destination = PathText.resolved(root.name), (try? root.names(in: folder)) != nil else {
+      return []
     }
+    let top = PathText.bytes(destination == "/" ? "/" : destination + "/") + folder
+    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: PathText.string(top))),
+      let mounts = try? MountTable().mounts(around: top, excluding: .none)
+    else { return [] }
+    let points = Set(mounts.map(\.point))
+    guard !points.contains(top) else { return [] }
+    var paths: [[UInt8]] = []
+    tree.forEachFile(skipping: { points.contains(top + $0) }) { path, _ in paths.append(path) }
     return paths
   }
 }
