@@ -6,7 +6,7 @@ import StreamDiffTransport
 struct Member: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "member",
-    abstract: "List, add, promote, remove and drain the members of a group.",
+    abstract: "List, add, promote, demote, remove and drain the members of a group.",
     discussion: """
       Example:
         streamdiff serve --data-dir ./b --listen 127.0.0.1:7402 --node-id 2 --join
@@ -18,7 +18,9 @@ struct Member: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [List.self, Add.self, Promote.self, Remove.self, Drain.self, Undrain.self, Announce.self],
+    subcommands: [
+      List.self, Add.self, Promote.self, Demote.self, Remove.self, Drain.self, Undrain.self, Announce.self,
+    ],
     defaultSubcommand: List.self)
 
   struct List: ClientCommand {
@@ -99,15 +101,11 @@ struct Member: AsyncParsableCommand {
     }
   }
 
-  struct Remove: ClientCommand {
+  struct Demote: ClientCommand {
     static let configuration = CommandConfiguration(
-      commandName: "remove",
-      abstract: "Remove members permanently.",
-      discussion: """
-        A quorum of the remaining voters has to answer. A removed member's data directory can never rejoin. To bring \
-        the server back, start it with an empty one. Its key can read all data until you revoke it, with the command \
-        that this one prints.
-        """)
+      commandName: "demote",
+      abstract: "Make voters learners, which keep all data and do not vote.",
+      discussion: "A quorum of the remaining voters has to answer. A leader hands over first.")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var nodes: Nodes
@@ -115,36 +113,13 @@ struct Member: AsyncParsableCommand {
     func run(on connection: Connection) async throws {
       do {
         try await connection.withClient { client in
-          let members = try await client.members()
-          let known = members.map(\.nodeID)
-          if let unknown = nodes.nodes.first(where: { !known.contains($0) }) {
-            throw ClientFailure(.refused, "node \(unknown) is no member of this group")
-          }
-          try await client.remove(nodes.ids)
-          if connection.files != nil { adviseRevocation(members, hasToken: connection.files?.token != nil) }
-          if members.contains(where: { $0.state == "leader" && nodes.nodes.contains($0.nodeID) }) {
-            try await Member.waitForFirstContacts(of: client)
-          }
+          try nodes.check(among: try await client.members())
+          try await client.demote(nodes.ids)
+          try await Member.waitForFirstContacts(of: client)
           try await Member.show(client, json: server.json)
         }
       } catch {
         throw Exit.because(of: error, on: connection, json: server.json)
-      }
-    }
-
-    /// - Parameter hasToken: whether the group is known to have a CA from `init` or `certs`.
-    private func adviseRevocation(_ members: [ServerStatus.Member], hasToken: Bool) {
-      // `invite` asks only its own host by default, which may be among the removed ones.
-      let remaining = members.filter { !nodes.nodes.contains($0.nodeID) }
-      let servers = remaining.map { printable($0.address.utf8) }.joined(separator: ",")
-      let alternative = hasToken ? "" : "deny its certificate in each member's roles.conf, or "
-      for node in nodes.nodes {
-        let command = shellCommandLine([
-          "streamdiff", "invite", "--revoke", "member-\(node)", "--server", servers,
-        ])
-        Output.complain(
-          "the key of node \(node) can still read all data: \(alternative)run `\(command)` on the host that has ca.key"
-        )
       }
     }
   }
@@ -157,6 +132,12 @@ struct Member: AsyncParsableCommand {
 
     func validate() throws {
       if nodes.contains(0) { throw ValidationError("node 0: numbers begin at 1") }
+    }
+
+    func check(among members: [ServerStatus.Member]) throws(ClientFailure) {
+      let known = members.map(\.nodeID)
+      guard let unknown = nodes.first(where: { !known.contains($0) }) else { return }
+      throw ClientFailure(.refused, "node \(unknown) is no member of this group")
     }
   }
 

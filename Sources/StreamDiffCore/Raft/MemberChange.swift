@@ -4,6 +4,8 @@ public enum MemberChange: Hashable, Sendable {
   case add([GroupMember])
   /// Learners become voters.
   case promote([NodeID])
+  /// Voters become learners. Each list demotes only the first that still votes, because a joint list cannot express it.
+  case demote([NodeID])
   case remove([NodeID])
 }
 
@@ -46,6 +48,12 @@ extension GroupMembers {
           if new.contains(member.node) { return new.count == 1 ? .voter : .nextVoter }
           return new.count == 1 || !member.votes ? member.role : .stayingVoter
         }
+    case .demote(let nodes):
+      guard let first = try find(nodes).first(where: \.votes) else { return nil }
+      guard members.contains(where: { $0.votes && !nodes.contains($0.node) }) else {
+        throw MemberRefusal(.unsafe, "nobody would be left who votes")
+      }
+      return next { $0.node == first.node ? .learner : $0.role }
     case .remove(let nodes):
       let old = members.filter { nodes.contains($0.node) }
       guard !old.isEmpty else { return nil }

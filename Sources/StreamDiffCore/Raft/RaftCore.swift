@@ -23,7 +23,9 @@ public struct RaftCore: Sendable {
   let id: NodeID
   private(set) var lists: MemberHistory
   public var members: Members { lists.members }
-  var canLead: Bool { lists.canLead(id) }
+  var canLead: Bool { !isFenced && lists.canLead(id) }
+  /// Whether another group has superseded this one. The replica then neither leads nor stands for election.
+  var isFenced: Bool
   var isSoleVoter: Bool {
     let voters = members.allVoters
     return voters.count == 1 && voters[0] == id
@@ -96,7 +98,7 @@ public struct RaftCore: Sendable {
   public init(
     id: NodeID, members: MemberHistory, timers: RaftTimers = RaftTimers(), hardState: HardState,
     lastEntry: EntryID,
-    applied: LogIndex, random: UInt64, now: Duration, termOpening: TermOpening? = nil
+    applied: LogIndex, random: UInt64, now: Duration, termOpening: TermOpening? = nil, isFenced: Bool = false
   ) {
     precondition(id != .none, "a replica without a number")
     precondition(applied <= lastEntry.index, "applied \(applied) past the log's end \(lastEntry.index)")
@@ -105,13 +107,14 @@ public struct RaftCore: Sendable {
       "committed \(hardState.commit) past the log's end \(lastEntry.index)")
     precondition(
       hardState.term >= lastEntry.term, "term \(hardState.term) before the log's \(lastEntry.term)")
+    self.isFenced = isFenced
     (self.id, lists, self.timers, self.random) = (id, members, timers, SplitMix64(seed: random))
     self.termOpening = termOpening
     (term, vote) = (hardState.term, hardState.vote)
     commit = max(hardState.commit, applied)
     tail = LogTail(last: lastEntry)
     (released, self.applied) = (applied, applied)
-    if isSoleVoter {
+    if isSoleVoter, !isFenced {
       beginElection(isTransfer: false, now: now)
     } else {
       restartElectionTimer(now: now)
@@ -156,7 +159,8 @@ public struct RaftCore: Sendable {
     if leadership != nil {
       tickLeader(released: released, applied: applied, now: now)
     } else if let electionDeadline, now >= electionDeadline {
-      beginPreVote(now: now)
+      // The timer may have started before this member's demotion was committed.
+      if canLead { beginPreVote(now: now) } else { self.electionDeadline = nil }
     }
   }
 

@@ -220,7 +220,9 @@ extension RaftCore {
     let members = members
     let shouldStepDown = leadership?.shouldStepDown(
       members, timers: timers, applied: applied, released: released, now: now)
-    if shouldStepDown == true, !isSoleVoter {
+    // A member may have been elected while its demotion was not yet committed.
+    let isDemoted = !canLead && members.learners.contains(id)
+    if isDemoted || shouldStepDown == true && !isSoleVoter {
       becomeFollower(in: term, now: now)
       // Others get the chance to lead first.
       electionDeadline = electionDeadline.map { $0 + timers.longestElection }

@@ -121,7 +121,9 @@ enum MethodRoles {
     "/streamdiff.v1.Tokens/Add": .needs(Permission(.node)),
     "/streamdiff.v1.Tokens/Roles": .needs(Permission(.node)),
 
-    "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
+    // A barred key gets the hello and a refusal, from which a removed member learns that it must stop.
+    "/streamdiff.v1.Peer/Exchange": .nodeOrFormer { $0.mayGreet },
+    "/streamdiff.v1.Peer/Succession": .nodeOrFormer { $0.mayAskSuccession },
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Patch": .needs(Permission(.node)),
   ]
@@ -184,6 +186,7 @@ enum MethodRoles {
       switch try ChangeMembersRequest(decoding: message) {
       case .add(let peers): ["add"] + peers.map { "\($0.node.rawValue)=\($0.address)" }
       case .promote(let nodes): ["promote"] + nodes.map { "\($0.rawValue)" }
+      case .demote(let nodes): ["demote"] + nodes.map { "\($0.rawValue)" }
       case .remove(let nodes): ["remove"] + nodes.map { "\($0.rawValue)" }
       }
     return "member \(words.joined(separator: " "))"

@@ -42,7 +42,7 @@ extension PeerNetwork {
         throw GRPCStatus(
           .failedPrecondition, "\(address) is node \(hello.node.rawValue), not \(peer.node.rawValue)")
       }
-      try await exchange(on: stream, with: hello, after: own, lane)
+      try await exchange(on: stream, with: hello, key: client.serverCertificate?.keyID, after: own, lane)
     }
   }
 
@@ -68,7 +68,7 @@ extension PeerNetwork {
       handlers.willAnswer(hello)
       let own = handlers.ownHello()
       try await stream.send(PeerMessage.hello(own, lane).encode())
-      do { try await exchange(on: stream, with: hello, after: own, lane) } catch {
+      do { try await exchange(on: stream, with: hello, key: stream.caller.key, after: own, lane) } catch {
         note(error, for: PeerLink.Key(node: hello.node, lane: lane))
         throw error
       }
@@ -93,10 +93,11 @@ extension PeerNetwork {
 
   /// - Parameter own: what this replica has said.
   private func exchange(
-    on stream: some PeerStream, with hello: PeerHello, after own: PeerHello, _ lane: PeerLane
+    on stream: some PeerStream, with hello: PeerHello, key: KeyID?, after own: PeerHello, _ lane: PeerLane
   ) async throws {
     let isMember: Bool
     var stranger: PeerRefusal? = handlers.ownHello().refusal(ofForeign: hello)
+    if stranger == nil { stranger = barRefusal(of: hello, presenting: key) }
     if stranger == nil { stranger = try await releaseRefusal(of: hello) }
     do {
       if let stranger { throw stranger }
@@ -107,6 +108,7 @@ extension PeerNetwork {
       await hearRefusal(on: stream, by: hello.node, isStranger: stranger != nil || refusal.code == .copied)
       throw refusal
     }
+    if isMember { note(key, of: hello) }
     let recipient = PatchRecipient(hello, patches: handlers.patches)
     let appends =
       lane == .bulk ? replication.begin(to: address(of: hello), on: stream, recipient: recipient) : nil

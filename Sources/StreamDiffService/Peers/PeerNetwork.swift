@@ -44,6 +44,8 @@ public final class PeerNetwork: PeerLinks {
   let replication = ReplicationSessions()
   let dialFailures = Count()
   let speech = Mutex(Speech())
+  /// The keys with which members have connected since this process started.
+  let presentedKeys = Mutex(MemberKeys())
   private let newAddresses = Mutex<AddressOverride?>(nil)
   private let start: ContinuousClock.Instant
   /// The entries that were sent last: an append mostly goes to all members.

@@ -177,7 +177,8 @@ public final class StreamDiffServer: Sendable {
     }
     server.startSnapshots()
     server.reports.startSaving()
-    server.tokens?.start(on: server.pool) { [supervisor = server.supervisor] in supervisor.replica }
+    let supervisor = server.supervisor
+    server.tokens?.start(on: server.pool, network: { supervisor.membership?.network }) { supervisor.replica }
     try await server.startHooks()
     return server
   }
@@ -404,7 +405,7 @@ public final class StreamDiffServer: Sendable {
     router.merge(RolloutService(survey: survey).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(
-      MemberService { [weak self] in
+      MemberService(keys: tokens?.keys, pool: pool) { [weak self] in
         guard let self else { throw ServerStream.shuttingDown }
         return try await supervisor.member(for: $0, at: address)
       }.router)

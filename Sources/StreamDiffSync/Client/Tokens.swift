@@ -17,6 +17,24 @@ extension StreamDiffClient {
     return records
   }
 
+  /// The tokens that would name no member after a removal. Needs a quorum.
+  package func tokens(strandedBy leaving: [PeerAddress], remaining: [PeerAddress]) async throws(ClientFailure)
+    -> [TokenName]
+  {
+    let records = try await tokenRecords()
+    guard !records.isEmpty else { return [] }
+    var addresses = TokenAddresses()
+    try await scan(
+      prefix: TokenAddresses.keyPrefix, keysOnly: false, limit: TokenRecord.maximumCount, in: .reserved
+    ) { page in
+      for entry in page.entries { addresses.insert(key: entry.key, value: entry.value) }
+      return true
+    }
+    return addresses.stranded(
+      among: records, leaving: leaving, remaining: remaining, announced: try await announcement().addresses,
+      now: Certificate.currentTime)
+  }
+
   package func replicate(_ records: [TokenRecord]) async throws(ClientFailure) {
     for page in records.pages(of: TokenRecords.maximumCount) {
       _ = try await callTokens("Add", TokenRecords(page).encode())

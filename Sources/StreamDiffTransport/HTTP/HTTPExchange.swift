@@ -91,7 +91,7 @@ final class HTTPExchange: ChannelInboundHandler {
       let der = try? context.pipeline.syncOperations.nioSSL_peerCertificate()?.toDERBytes(),
       let certificate = Certificate(der: der), certificate.timeProblem == nil
     else { return Rights() }
-    return tls.roles.rights(of: contexts.authorities.identity(of: certificate))
+    return tls.caller(contexts.authorities.identity(of: certificate), key: certificate.keyID).rights
   }
 
   private func send(_ response: HTTPResponse, _ context: ChannelHandlerContext) {

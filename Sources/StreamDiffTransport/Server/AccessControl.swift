@@ -6,6 +6,8 @@ import StreamDiffWire
 /// What a method requires of its callers.
 package enum AccessRule: Sendable {
   case needs(Permission)
+  /// The role `node`, or a caller that has lost it and for which the function returns `true`.
+  case nodeOrFormer(@Sendable (Caller) -> Bool)
   /// The role, in the keyspace that the request names.
   case inKeyspace(AccessRole, @Sendable (ByteBuffer) throws -> KeyspaceName)
   /// The permissions that the stream's opening message requires. The function returns `nil` for a heartbeat before it. `action`
@@ -50,6 +52,9 @@ package final class AccessControl: Sendable {
     case .needs(let permission):
       needed = permission
       admission.pending = nil
+    case .nodeOrFormer(let isAdmitted):
+      if isAdmitted(caller) { return Admission(caller: caller) }
+      needed = Permission(.node)
     case .inKeyspace(let role, _):
       // Most callers have their role everywhere, and their requests need not be decoded twice.
       let everywhere = [Permission(role), Permission(role, in: .keyspace(.reserved))]
@@ -72,7 +77,7 @@ package final class AccessControl: Sendable {
     var action: String?
     do {
       switch admission.pending {
-      case nil, .needs: break
+      case nil, .needs, .nodeOrFormer: break
       case .inKeyspace(let role, let keyspace):
         needed = [Permission(role, in: .keyspace(try keyspace(message)))]
       case .byOpening(let permissions):

@@ -27,10 +27,14 @@ extension TLSCredentials {
 }
 
 extension Certificate {
-  fileprivate var keyMark: [UInt8]? {
+  package var keyID: KeyID? { publicKey.map(KeyID.init(publicKey:)) }
+
+  fileprivate var keyMark: [UInt8]? { publicKey.flatMap(KeyMark.bytes(forPublicKey:)) }
+
+  private var publicKey: [UInt8]? {
     defer { withExtendedLifetime(self) {} }
     guard let bits = X509_get0_pubkey_bitstr(pointer) else { return nil }
     let key = UnsafeBufferPointer(start: ASN1_STRING_get0_data(bits), count: Int(ASN1_STRING_length(bits)))
-    return KeyMark.bytes(forPublicKey: Array(key))
+    return Array(key)
   }
 }

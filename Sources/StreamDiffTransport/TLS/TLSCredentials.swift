@@ -14,6 +14,7 @@ package final class TLSCredentials: Sendable {
     /// Includes the replicated grants and revocations.
     var roles: RolesFile
     var tokenDigest: UInt64
+    var bars: KeyBars = KeyBars()
     var reloadProblems: [String] = []
     var finding: RenewalCheck.Finding?
     var reloads: UInt64 = 0
@@ -235,6 +236,25 @@ package final class TLSCredentials: Sendable {
     var ledger = try TokenLedger(roles: text, records: [])
     ledger.merge(records, isAuthentic: { _ in true }, isIssued: { _ in false })
     return ledger.text
+  }
+
+  // MARK: Barred keys
+
+  package var ownKey: KeyID? { contexts.chain.first?.keyID }
+  package var bars: KeyBars { state.withLock { $0.bars } }
+
+  /// Replaces the barred keys, and closes their connections.
+  package func use(_ bars: KeyBars) {
+    let observers: [@Sendable () -> Void] = state.withLock { state in
+      exchange(&state.bars, with: bars).keys == bars.keys ? [] : Array(state.observers.values)
+    }
+    for observer in observers { observer() }
+  }
+
+  /// The rights of a client that has presented this key.
+  func caller(_ identity: CallerIdentity, key: KeyID?) -> Caller {
+    let isBarred = key.map(bars.keys.contains) ?? false
+    return Caller(identity, roles: roles, key: key, isBarred: isBarred)
   }
 
   // MARK: Status

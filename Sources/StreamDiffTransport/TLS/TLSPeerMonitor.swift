@@ -93,9 +93,11 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     }
     if let problem { return refuse(TLSError("the certificate of \(certificate.name) \(problem)")) }
     let identity = caller?.identity ?? verifiedBy.identity(of: certificate)
-    let current = Caller(identity, roles: credentials.roles)
+    // A barred server is judged by its hello, because an operator may add it again.
+    let key = purpose == .client ? caller?.key ?? certificate.keyID : nil
+    let current = credentials.caller(identity, key: key)
     // Open streams were authorized with the earlier rights.
-    if purpose == .client, let caller, !current.rights.covers(caller.rights) {
+    if purpose == .client, let caller, !current.covers(caller) {
       return refuse(TLSError(current.revocation ?? "\(current) has lost a role"))
     }
     // Raft messages and repairs also flow from the side that accepted the connection.

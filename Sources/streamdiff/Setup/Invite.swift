@@ -16,7 +16,7 @@ struct Invite: AsyncParsableCommand {
         sudo streamdiff invite --list
         sudo streamdiff invite --revoke web-1
         sudo streamdiff invite --member b.example.com
-        sudo streamdiff invite --revoke member-3
+        sudo streamdiff invite --member west.example.com --learner
 
       Run it where `streamdiff init` ran. By default a token reads only NAME, lasts as long as the CA, and may be shared by \
       many machines. Standard output has only the token.
@@ -56,6 +56,7 @@ struct Invite: AsyncParsableCommand {
     help: ArgumentHelp(
       "Add a server to the group: print the line for its `init --join`, and wait.", valueName: "host"))
   var member: String?
+  @Flag(help: "With --member: add a standby, which has all data and does not vote.") var learner = false
   @Option(
     help: ArgumentHelp(
       "Addresses for the token. Default: that of `init`, and the other members.", valueName: "host:port,…"))
@@ -73,6 +74,7 @@ struct Invite: AsyncParsableCommand {
     else {
       throw ValidationError("give exactly one of NAME, --operator, --list, --revoke, --check and --member")
     }
+    if learner, member == nil { throw ValidationError("--learner needs --member") }
     if publish, target == nil { throw ValidationError("--publish needs NAME") }
     if publish, let target, target.description.contains(":") {
       throw ValidationError("a token cannot be limited to a channel: write \(target.keyspace)")
@@ -104,7 +106,8 @@ struct Invite: AsyncParsableCommand {
           issuer, at: try MemberSurvey(of: directory, named: named).addresses)
         try await replication.synchronize()
         try await MemberInvitation(
-          host: member, directory: directory, servers: named, location: location, json: json
+          host: member, isLearner: learner, directory: directory, servers: named, location: location,
+          json: json
         ).run()
       } else if let purpose {
         let survey = try await MemberSurvey(of: directory, named: named)
@@ -130,6 +133,10 @@ struct Invite: AsyncParsableCommand {
       lifetime: validFor?.duration ?? purpose.defaultLifetime,
       servers: survey.publicAddresses, group: group)
     await replication.send(missing)
+    if server != nil || survey.publicAddresses.count > 1 {
+      await replication.noteAddresses(survey.publicAddresses, of: entry.name)
+    }
+    Output.protectSecret()
     if !json {
       Output.note(
         "\(entry.name) is \(entry.rights) \(Certificate.validity(until: entry.expiryTime)), and is shown only once:\n\n"

@@ -4,7 +4,8 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
-/// `invite --member`: prints the line for `init --join`, waits for that host, and then adds and promotes it.
+/// `invite --member`: prints the line for `init --join`, waits for that host, and then adds it. It promotes the
+/// member unless that is to stay a learner.
 ///
 /// Each step can be repeated, so a second run continues an interrupted one.
 struct MemberInvitation {
@@ -14,6 +15,7 @@ struct MemberInvitation {
 
   /// `HOST[:PORT]`, and further names for the certificate after commas.
   let host: String
+  let isLearner: Bool
   let directory: String
   /// The addresses of `--server`, if it is given.
   let servers: [ServerAddress]?
@@ -46,8 +48,11 @@ struct MemberInvitation {
     show(credentials, for: address)
 
     let name = "node \(node.rawValue) (\(address))"
-    if members.contains(where: { $0.nodeID == node.rawValue && $0.role == "voter" && !$0.isUnreachable }) {
-      return Output.note("\(name) is a member already, so the line renews its certificate\n")
+    let present = members.first { $0.nodeID == node.rawValue && !$0.isUnreachable }
+    if present?.role == "voter" || isLearner && present?.state == PeerStatus.Condition.follower.rawValue {
+      Output.note("\(name) is a member already, so the line renews its certificate\n")
+      if isLearner, present?.role == "voter" { warnOfVote(of: node) }
+      return
     }
     Output.note("waiting for \(name); if you interrupt this command, run it again to continue\n")
     let known = asked + others.compactMap { ServerAddress($0) }.filter { !asked.contains($0) }
@@ -65,10 +70,42 @@ struct MemberInvitation {
     if let setup {
       try noteMembership(of: setup, in: group + [PeerAddress(node: node, address: "\(address)")])
     }
+    if isLearner { return try await awaitStandby(node, called: name, through: known) }
     Output.note("added \(name), which votes once it has the group's data\n")
     try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
     reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
     if others.count == 1 { warnOfOlderTokens(naming: others[0]) }
+  }
+
+  /// Returns once a learner has every entry that the leader had at some time after the addition.
+  private func awaitStandby(_ node: NodeID, called name: String, through servers: [ServerAddress])
+    async throws
+  {
+    Output.note("added \(name), which is receiving the group's data\n")
+    var target: UInt64?
+    var votes = false
+    try await repeatUntilDone {
+      let members = try await asOperator(at: servers) { try await $0.members() }
+      target = target ?? members.first { $0.state == "leader" }?.match
+      guard let member = members.first(where: { $0.nodeID == node.rawValue }), let target,
+        member.state == "leader" || member.state == PeerStatus.Condition.follower.rawValue,
+        member.match >= target
+      else {
+        throw ClientFailure(.unreachable, "\(name) lacks some of the group's data", isTransient: true)
+      }
+      votes = member.role != "learner"
+    }
+    if votes { return warnOfVote(of: node) }
+    Output.note("\(name) is a learner, and has the group's data\n")
+    Output.complain(
+      "warning: tokens from before now do not name \(name). Machines learn its address, but a fresh CI runner cannot "
+        + "find it after a failover: issue new tokens, or use a host name that you can point at it")
+  }
+
+  private func warnOfVote(of node: NodeID) {
+    Output.complain(
+      "warning: node \(node.rawValue) still votes: `streamdiff member demote \(node.rawValue)` makes it a learner"
+    )
   }
 
   /// A host that has lost only its data still answers with its former key, until it takes the new line.
@@ -153,6 +190,7 @@ struct MemberInvitation {
 
   private func show(_ credentials: MemberCredentials, for address: ServerAddress) {
     let line = credentials.token.value.text
+    Output.protectSecret()
     if json {
       let fields: [(String, JSON)] = [
         ("token", .string(line)), ("name", .string("\(credentials.name)")),

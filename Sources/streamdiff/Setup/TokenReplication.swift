@@ -61,11 +61,20 @@ struct TokenReplication {
     }
   }
 
+  /// Stores which addresses a token names. Without that, `member remove` assumes the default ones.
+  func noteAddresses(_ addresses: [String], of name: TokenName) async {
+    guard records != nil, failure == nil, !servers.isEmpty else { return }
+    let (key, value) = TokenAddresses.entry(for: name, naming: addresses)
+    _ = try? await call(as: .operator, within: Self.timeout, retries: true) {
+      try await $0.put(key, value, in: .reserved)
+    }
+  }
+
   private func call<Value: Sendable>(
-    within timeout: Duration, retries: Bool,
+    as role: AccessRole = .node, within timeout: Duration, retries: Bool,
     _ body: @escaping @Sendable (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    let files = try issuer.probe(role: .node, servers: servers.map(\.description))
+    let files = try issuer.probe(role: role, servers: servers.map(\.description))
     let client = try StreamDiffClient.forSetup(servers, files: files, retries: retries)
     let value = try await client.closing { client in
       try await withDeadline(.now + timeout) { try await body(client) }

@@ -5,6 +5,8 @@ public struct ControlKey: Hashable, Comparable, Sendable {
     case migration = 2
     /// Without a keyspace, the drained zones. With one, a `DisguisedRecord`.
     case zones = 3
+    /// The keys of former members. It needs `FeatureLevel.ledger`.
+    case memberKeys = 4
   }
 
   public var kind: Kind

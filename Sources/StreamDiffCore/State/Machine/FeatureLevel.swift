@@ -19,7 +19,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case channels = 5
   /// Channels can roll out in batches.
   case batches = 6
-  /// Keyspaces have a `ReleaseLedger`, and retain the versions of `stable` before others.
+  /// Keyspaces have a `ReleaseLedger`, and retain the versions of `stable` before others. Keys can be barred.
   case ledger = 7
 
   /// The highest level that every member supports, whichever release it runs.
@@ -47,6 +47,7 @@ extension Command {
     case .migration(let step) where step.usesDeadlines: .deadlines
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
+    case .control(let update) where update.key.kind == .memberKeys: .ledger
     case .control, .migration: .control
     case .version(let command): command.requiredLevel
     case .draft: .versions

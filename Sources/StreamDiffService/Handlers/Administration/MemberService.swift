@@ -2,6 +2,7 @@ import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -17,38 +18,77 @@ struct MemberService: Sendable {
   /// Time for the second half of a change of several voters. It goes on without this call, too.
   private static let jointPatience = Duration.seconds(20)
 
+  /// `nil` without TLS.
+  let keys: MemberKeyKeeper?
+  let pool: ReadPool
   /// The replica as a member of its group, and its connections with the others. One that is still alone becomes a group first.
   let member: @Sendable (ChangeMembersRequest) async throws -> (Replica, PeerNetwork)
 
   var router: RPCRouter { RPCRouter([Self.path: .unary(change)]) }
 
   @Sendable private func change(_ call: UnaryCall) {
-    call.acknowledgeLater {
+    call.respondLater {
       let request = try ChangeMembersRequest(decoding: call.request)
       let (replica, network) = try await member(request)
-      try await carryOut(request, replica, network)
+      return try await carryOut(request, replica, network)
     }
   }
 
   private func carryOut(_ request: ChangeMembersRequest, _ replica: Replica, _ network: PeerNetwork)
-    async throws
+    async throws -> ChangeMembersResponse
   {
     try await replica.waitForLeader()
     guard let group = replica.members else {
       throw ReplicaError(.unavailable, "this replica has no group yet")
     }
-    let change: MemberChange
     switch request {
     case .add(let new):
       var members: [GroupMember] = []
       for address in new {
         members.append(try await find(address, group, replica.store.featureLevel, network))
       }
-      change = .add(members)
-    case .promote(let nodes): change = .promote(nodes)
-    case .remove(let nodes): change = .remove(nodes)
+      // A change that is refused must not touch the bars.
+      _ = try group.list(after: .add(members))
+      try await refreshKeys(replica, network)
+      try await keys?.admit(members, to: replica, dialer: network.dialer)
+      try await commit(.add(members), replica)
+    case .promote(let nodes):
+      try await waitUntilWhole(nodes, replica)
+      try await commit(.promote(nodes), replica)
+    case .demote(let nodes): try await demote(nodes, replica)
+    case .remove(let nodes):
+      try await commit(.remove(nodes), replica)
+      // The removal stands in any case, and whoever leads next bars the keys.
+      try? await refreshKeys(replica, network)
+      try? await keys?.barFormerMembers(of: replica)
+      try? await refreshKeys(replica, network)
+      let removed = group.members.filter { nodes.contains($0.node) }
+      if let keys { return keys.outcome(ofRemoving: removed, from: replica) }
     }
-    if case .promote(let nodes) = change { try await waitUntilWhole(nodes, replica) }
+    return ChangeMembersResponse()
+  }
+
+  private func refreshKeys(_ replica: Replica, _ network: PeerNetwork) async throws {
+    if let keys { try await pool.run { keys.refresh(from: replica, network) } }
+  }
+
+  /// Demotes the silent voters first, so that each step keeps a quorum. A leader that is among them hands over at the end, and
+  /// the client repeats its call at the successor.
+  private func demote(_ nodes: [NodeID], _ replica: Replica) async throws {
+    guard try replica.members?.list(after: .demote(nodes)) != nil else { return }
+    let own = replica.raft.id
+    let answering = Set(replica.peers.filter { $0.answers(now: replica.now) }.map(\.id))
+    let others = nodes.filter { $0 != own }
+    for node in others.filter({ !answering.contains($0) }) + others.filter(answering.contains) {
+      try await commit(.demote([node]), replica)
+    }
+    guard nodes.contains(own), try await safeList(after: .demote([own]), replica) != nil else { return }
+    await Membership.handOver(replica)
+    try await replica.requireLeadership()
+    throw MemberRefusal(.unavailable, "node \(own.rawValue) leads, and no other voter has taken over yet")
+  }
+
+  private func commit(_ change: MemberChange, _ replica: Replica) async throws {
     guard let next = try await safeList(after: change, replica) else { return }
     _ = try await replica.propose(.members(next))
     let isOver: Void? = try await wait(for: Self.jointPatience) {

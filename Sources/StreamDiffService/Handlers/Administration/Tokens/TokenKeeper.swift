@@ -38,6 +38,7 @@ final class TokenKeeper: Sendable {
   private static let repairInterval: Duration = .seconds(30)
 
   let tls: TLSCredentials
+  let keys: MemberKeyKeeper
   private let path: String
   private let files: any FileSystem
   private let logger: Logger
@@ -51,6 +52,7 @@ final class TokenKeeper: Sendable {
     self.logger = logger
     path = "\(configuration.directory)/token-records"
     files = configuration.fileSystem
+    keys = MemberKeyKeeper(tls, configuration, logger: logger)
   }
 
   /// Call it before the server listens. Blocks.
@@ -67,19 +69,28 @@ final class TokenKeeper: Sendable {
     }
     tls.use(replicated: file.records)
     if let replica { refresh(from: replica) }
+    keys.load(beside: replica)
   }
 
   /// Follows the open replica until `stop`. The leader also puts back revocations that the state has lost, for later backups
-  /// and members.
-  func start(on pool: ReadPool, _ current: @escaping @Sendable () -> Replica?) {
+  /// and members, and bars the keys of former members.
+  func start(
+    on pool: ReadPool, network: @escaping @Sendable () -> PeerNetwork?,
+    _ current: @escaping @Sendable () -> Replica?
+  ) {
     let following = Task {
       var nextRepair = ContinuousClock.now
       while true {
         try await Task.sleep(for: Self.pollInterval)
-        guard let replica = current(), let lost = try? await pool.run({ self.refresh(from: replica) }) else {
-          continue
+        guard let replica = current() else { continue }
+        let lost = try? await pool.run {
+          self.keys.refresh(from: replica, network())
+          return self.refresh(from: replica)
         }
-        guard !lost.isEmpty, replica.refusalToLead == nil, .now >= nextRepair else { continue }
+        guard let lost, replica.refusalToLead == nil else { continue }
+        // A failure means that the leadership or the record has changed, and the next round tries again.
+        try? await keys.barFormerMembers(of: replica)
+        guard !lost.isEmpty, .now >= nextRepair else { continue }
         do { try await replica.replicate(lost) } catch {
           logger.warning("cannot replicate \(lost.count) revocations again: \(error)")
           nextRepair = .now + Self.repairInterval
