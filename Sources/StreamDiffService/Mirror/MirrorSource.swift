@@ -165,6 +165,12 @@ struct MirrorSource: Sendable {
     var options = series.next()
     options.kind = origin.kind
     options.carriesDeadlines = true
+    if origin.kind == .directory {
+      options.topMode = try? await pool.run {
+        let version: UInt64? = try view.version(of: start.keyspace)?.number.rawValue
+        return try replica.view().topModes(of: start.keyspace).mode(of: version)
+      }
+    }
     options.overwrites = true
     options.rules.deletions = round == .gap && !start.deletesAnyway ? .guarded : .allowed
     // The order that keeps files complete depends on what the target has, which an interrupted round leaves unknown.

@@ -19,8 +19,10 @@ final class MirrorTarget: Sendable {
     var isOnDeadlines = false
     var seals = 0
     var changedFiles = 0
-    var sourceRoot: Digest?
-    var sourcePushState = PushState.unknown
+    /// The source's latest hello.
+    var source: Hello?
+
+    var sourcePushState: PushState { source?.pushState ?? .unknown }
   }
 
   private let attachment: MirrorAttachment
@@ -135,6 +137,7 @@ final class MirrorTarget: Sendable {
     }
     progress.content = content
     if attachment.kind == .directory {
+      if let source = round.source { await attachment.host.replica.settleTopMode(for: source, on: pool) }
       progress.files = await files(withRoot: content.root, on: pool)
       progress.changedFiles = round.changedFiles
     }
@@ -203,11 +206,11 @@ extension MirrorTarget: SyncTransport {
     }
     guard case .sync(let bytes) = try await stream.next() else { throw MirrorStream.outOfTurn }
     let message = try SyncMessage(arriving: bytes)
-    if case .hello(let hello) = message {
-      round.withLock { round in
-        round?.sourceRoot = hello.root
-        round?.sourcePushState = hello.pushState
-      }
+    if case .hello(var hello) = message {
+      // The mirror may give the keyspace another name.
+      hello.keyspace = attachment.keyspace
+      round.withLock { [hello] in $0?.source = hello }
+      await attachment.host.replica.narrowTopMode(for: hello, on: attachment.host.pool)
     }
     return message
   }
@@ -251,7 +254,7 @@ extension MirrorTarget: SyncSink {
     _ = try attachment.record()
     let hasFailed = round.withLock { round in
       round?.seals += 1
-      return round?.seals == SyncLimits.rounds && round?.sourceRoot != content.tree.root
+      return round?.seals == SyncLimits.rounds && round?.source?.root != content.tree.root
     }
     if hasFailed {
       throw SyncProtocolError(.dataLoss, "the roots still differ after \(SyncLimits.rounds) comparisons")

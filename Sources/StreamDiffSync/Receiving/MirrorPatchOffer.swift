@@ -18,6 +18,7 @@ package enum MirrorPatchOffer {
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
     configuration.pushState = source.pushState
+    configuration.topMode = options.topMode
     for case .send(.hello(var hello)) in SyncSender(configuration).start() {
       hello.pullResponse = PullResponse(isArchive: false, patchSizes: patches.map { UInt64($0.byteCount) })
       try await transport.send(.hello(hello))

@@ -11,6 +11,8 @@ package struct SenderOptions: RoleOptions {
   package var overwrites: Bool = false
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
   package var publish: PublishRequest?
+  /// That of a directory that is pushed or mirrored.
+  package var topMode: TopMode?
   /// See `PushOptions.keptBack`. A repository records it together with the version.
   package var keptBack: [String] = []
   /// What the receiver has asked for, if this side follows it.

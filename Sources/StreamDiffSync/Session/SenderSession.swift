@@ -55,6 +55,7 @@ final class SenderSession: Sendable {
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
     configuration.pushState = source.pushState
+    configuration.topMode = options.topMode
     configuration.isCompareOnly = comparison != nil
     configuration.ignoresExtraEntries = comparison?.detail == .ownPaths
     configuration.exclude = options.exclusionsThere.texts

@@ -46,6 +46,7 @@ package struct ServerSyncTransport: SyncTransport {
   package var versionRoot: Digest?
   /// For the server's hello.
   package var pullResponse: PullResponse?
+  package var topMode: TopMode?
   /// For the hello to a client that pushes.
   package var knownLink: KnownLink?
   package var patchEffort: PatchEffort = .thorough
@@ -68,6 +69,7 @@ package struct ServerSyncTransport: SyncTransport {
       hello.servedVersion = servedVersion ?? hello.servedVersion
       hello.versionRoot = versionRoot
       hello.pullResponse = pullResponse
+      hello.topMode = topMode
       hello.takesPaths = true
       hello.knownLink = knownLink
       if hello.takesPatch { hello.patchEffort = patchEffort }

@@ -36,6 +36,7 @@ extension Hello {
     takesSnappy = message.takes_snappy != 0
     declinesCompression = message.declines_compression != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
+    if message.top_mode != 0 { topMode = TopMode(ofDirectory: UInt16(message.top_mode & 0o777)) }
     servedVersion = message.served_version == 0 ? nil : message.served_version
     versionRoot = try ProtoCoding.digest(message.version_root, "version_root")
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
@@ -91,6 +92,7 @@ extension Hello {
     message.takes_snappy = takesSnappy ? 1 : 0
     message.declines_compression = declinesCompression ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))
+    message.top_mode = UInt32(topMode?.bits ?? 0)
     message.served_version = servedVersion ?? 0
     message.version_root = arena.bytes(versionRoot?.bytes ?? [])
     if let publish {

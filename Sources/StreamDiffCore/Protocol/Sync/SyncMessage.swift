@@ -106,6 +106,8 @@ public struct Hello: Hashable, Sendable {
   package var declinesCompression = false
   /// Whether the content that `root` covers is the result of a completed push.
   package var pushState = PushState.unknown
+  /// Sender: that of the pushed directory; `nil` if unknown. A server tells only a private one, to an empty receiver.
+  package var topMode: TopMode?
   /// Server, in a pull or a comparison: the version that `root` belongs to; `nil` if the keyspace is not versioned.
   package var servedVersion: UInt64?
   /// Server, if the client has left out paths: the root of all of `servedVersion`.

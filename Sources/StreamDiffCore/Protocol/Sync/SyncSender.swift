@@ -30,6 +30,7 @@ public struct SyncSender: Sendable {
     /// The paths to which the peer limits its content; empty for all of it.
     package var paths: [[UInt8]] = []
     package var pushState = PushState.unknown
+    package var topMode: TopMode?
     /// Operations in key order that replace the first comparison. The seal still checks the roots.
     package var knownChanges: [PlannedOperation]?
     package var publish: PublishRequest?
@@ -99,6 +100,7 @@ public struct SyncSender: Sendable {
     hello.exclude = configuration.exclude
     hello.paths = configuration.paths
     hello.pushState = configuration.pushState
+    hello.topMode = configuration.topMode
     hello.publish = configuration.publish
     hello.patchOffer = configuration.patchOffer
     hello.expandsRoot = asksForRoot

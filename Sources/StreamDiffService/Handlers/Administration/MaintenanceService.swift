@@ -62,6 +62,7 @@ struct MaintenanceService: Sendable {
     response.index = applied.index
     for push in pushes { push.end(SyncProtocolError(StateMachine.Refusal.dropped(name))) }
     replica.onRemoval.current?(FleetEvent(removalOf: nil, in: name, by: writer))
+    await replica.forgetTopModes(of: name)
     return response
   }
 

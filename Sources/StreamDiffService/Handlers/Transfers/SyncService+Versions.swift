@@ -16,6 +16,15 @@ extension SyncService {
     if hello.publish?.healsFirst == true {
       try await DamageGate(replica: replica, keyspace: hello.keyspace, pool: pool).checkBeforePush()
     }
+    await replica.narrowTopMode(for: hello, on: pool)
+    try await runPush(hello, transport, meter, tuning, ordinary: ordinary)
+    await replica.settleTopMode(for: hello, on: pool)
+  }
+
+  private func runPush(
+    _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
+    ordinary: () async throws -> Void
+  ) async throws {
     if hello.publish?.needsVersions == true || replica.store.isVersioned(hello.keyspace) {
       guard !hello.carriesDeadlines else { throw SyncProtocolError(.version(hello.keyspace, .deadlines)) }
       return try await receiveAtomically(hello, transport, meter, tuning)

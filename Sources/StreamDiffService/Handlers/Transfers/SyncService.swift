@@ -251,6 +251,7 @@ struct SyncService: Sendable {
     _ tuning: SessionTuning, queued: QueuedPull? = nil, light: LightRead? = nil
   ) async throws -> PatchDelivery? {
     let served = try await ServedView(withTree: view, of: hello.keyspace, at: version, pool: pool)
+    let topMode = try await topMode(for: hello, of: served.version, in: view)
     let view = served.view
     if view.mayHaveDeadlines(hello.governingKeyspace) {
       // A snapshot has not loaded their tree yet.
@@ -258,6 +259,7 @@ struct SyncService: Sendable {
     }
     var transport = transport
     transport.servedVersion = served.version
+    transport.topMode = topMode
     if hello.isPartial { transport.versionRoot = served.root }
     if hello.role == .receiver {
       return try await send(
@@ -270,6 +272,16 @@ struct SyncService: Sendable {
     try light?.admitComparison(with: part.tree, over: &transport)
     try await compare(hello, part, of: kind, expiringOn: expiring, transport, meter, tuning)
     return nil
+  }
+
+  /// - Returns: `nil` unless an empty receiver pulls a private directory, or one whose mode is unreadable.
+  private func topMode(for hello: Hello, of version: UInt64?, in view: StateView) async throws -> TopMode? {
+    let isFirstCopy: Bool = hello.role == .receiver && hello.kind == .directory && hello.entries == 0
+    guard isFirstCopy, view.keyspace(named: .reserved) != nil else { return nil }
+    let mode: TopMode = try await pool.run {
+      (try? view.topModes(of: hello.keyspace))?.mode(of: version) ?? .closed
+    }
+    return mode == .open ? nil : mode
   }
 
   /// Runs a pull, up to its patches if it has any.

@@ -266,6 +266,7 @@ struct PushTransfer {
     if isRelease { session.rules.succession = options.format == .file ? .releaseOfOneFile : .release }
     session.overwrites = options.overwrites
     session.keptBack = options.keptBack
+    if case .path(let path) = source, kind == .directory { session.topMode = TopMode(ofDirectoryAt: path) }
     session.writer = WriterQueue.name
     if !options.deletesExcluded { session.rules.exclusions = exclusions }
     session.tuning = SessionTuning.ofClient(options.settings)
