@@ -3,7 +3,7 @@ public import StreamDiffStorage
 
 /// A replica's directory, locked while a copy of this value exists.
 ///
-///     LOCK     locked by the serving process; always empty
+///     LOCK     locked by the serving process; always empty. `init` creates it to allow the first start, see `Use`
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
 ///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, 10 with history in packs, 11 with
@@ -12,6 +12,7 @@ public import StreamDiffStorage
 ///     history-layout   from format 11 on: "packs\n" if history may be in packs, else "database\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete, withdrawn   see DirectoryIdentity
+///     succession   optional, see GroupSuccession
 ///     wal/     the log and its packs, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory
@@ -43,7 +44,7 @@ public struct DataDirectory: Sendable {
     Self.states(among: try fileSystem.names(in: path))
   }
 
-  private static func states(among names: [String]) -> [UInt64] {
+  static func states(among names: [String]) -> [UInt64] {
     names.compactMap { name in
       name == "state" ? 0 : name.hasPrefix("state-") ? UInt64(name.dropFirst(6)) : nil
     }
@@ -62,7 +63,7 @@ public struct DataDirectory: Sendable {
   }
 
   /// Opens the directory for serving and creates what is missing, except the log and the state. A directory with other
-  /// content is refused.
+  /// content is refused, and any other becomes private.
   /// - Throws: `.foreign`, `.locked`, `.newerFormat`, `.unwritable`, `.damaged`, each naming the path.
   package init(_ path: String, fileSystem: any FileSystem) throws(StorageError) {
     let path = Self.withoutSlash(path)
@@ -71,6 +72,7 @@ public struct DataDirectory: Sendable {
     // Checked first, so that no lock file is left in a foreign directory.
     _ = try Self.format(of: path, fileSystem)
     lock = try fileSystem.lock(path + "/LOCK")
+    try Self.makePrivate(path, fileSystem)
     guard try Self.format(of: path, fileSystem) == nil else { return }
     // Only the first format is valid without further files.
     try fileSystem.replaceFile(path + "/format", with: Self.formatText(Self.firstFormat))
@@ -194,6 +196,7 @@ extension DataDirectory {
     try requireUnused()
     let lock = try fileSystem.lock(path + "/LOCK")
     try requireUnused()
+    try makePrivate(path, fileSystem)
     return lock
   }
 
@@ -208,6 +211,7 @@ extension DataDirectory {
     if level > .baseline {
       try fileSystem.replaceFile(path + "/" + restoreMarker, with: formatText(newestFormat))
     }
+    try makePrivate(path, fileSystem)
     try writeFormatCompanions(in: path, fileSystem)
     try fileSystem.renameDurably(path + "/" + restoreMarker, to: path + "/format")
   }

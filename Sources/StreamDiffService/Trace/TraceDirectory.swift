@@ -38,7 +38,7 @@ public final class TraceDirectory: Sendable {
   ) throws(ClientFailure) {
     func failure(_ reason: String) -> ClientFailure { ClientFailure(.failed, "--trace \(path): \(reason)") }
     func systemFailure() -> ClientFailure { failure(String(cString: strerror(errno))) }
-    guard mkdir(path, 0o755) == 0 || errno == EEXIST else { throw systemFailure() }
+    guard mkdir(path, 0o700) == 0 || errno == EEXIST else { throw systemFailure() }
     let descriptor = Glibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     guard descriptor >= 0, access(path, W_OK | X_OK) == 0 else { throw systemFailure() }
     directory = OpenFile(owning: descriptor)

@@ -32,7 +32,7 @@ public final class TraceFile: Sendable {
     _ path: String, refusal: @escaping @Sendable (Int) -> String? = { _ in nil },
     onFailure: @escaping @Sendable (String) -> Void, onEnd: @escaping @Sendable () -> Void = {}
   ) throws(ClientFailure) {
-    let descriptor = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o644)
+    let descriptor = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else {
       throw ClientFailure(.failed, "--trace \(path): \(String(cString: strerror(errno)))")
     }

@@ -128,6 +128,9 @@ public protocol FileSystem: Sendable {
   func target(of path: String) throws(StorageError) -> String
   /// Gives `path` the mode of the file at `old`, and its owner as far as the system permits.
   func copyPermissions(of old: String, to path: String) throws(StorageError)
+  /// Takes all rights from the group and from others. It follows a link, and leaves anything but a directory alone.
+  /// - Returns: whether the path leads to a directory that is private now.
+  func makePrivate(directory: String) -> Bool
   /// Gives a file a second name, by a hard link. Durable after `syncDirectory`.
   func link(_ path: String, to new: String, _ point: ChangePoint) throws(StorageError)
   func remove(_ path: String, _ point: ChangePoint) throws(StorageError)
@@ -148,6 +151,7 @@ extension FileSystem {
 
   /// The default for file systems without modes.
   public func copyPermissions(of old: String, to path: String) throws(StorageError) {}
+  public func makePrivate(directory: String) -> Bool { true }
 
   /// Creates a directory and its parents durably; existing ones are no error.
   public func createDirectory(_ path: String) throws(StorageError) {

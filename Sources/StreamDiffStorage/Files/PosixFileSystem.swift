@@ -85,6 +85,12 @@ public struct PosixFileSystem: FileSystem {
     }
   }
 
+  public func makePrivate(directory: String) -> Bool {
+    var status = stat()
+    guard stat(directory, &status) == 0, status.st_mode & S_IFMT == S_IFDIR else { return false }
+    return status.st_mode & 0o077 == 0 || chmod(directory, status.st_mode & 0o7700) == 0
+  }
+
   /// With an ACL, the group bits of a mode are its mask. The mode alone would give those rights to the owning group.
   private func copyAccessList(of old: String, to path: String) throws(StorageError) {
     let name = "system.posix_acl_access"
