@@ -24,6 +24,9 @@ struct Serve: AsyncParsableCommand {
       and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf, the TLS files and the roles again. \
       SIGUSR2 upgrades it to the binary that is now at its path, without closing its ports.
 
+      A server from `init` does not start empty after it has lost its data. A member of a group waits to be added, and a \
+      single server exits with 5 until you run `init --restore` or `init --empty`.
+
       Tunables apply where the server sends (pulls): the stricter limit of both sides holds, and a pull cannot \
       override other settings. For pushes the server asks the client to keep the limits given here and all settings \
       made by `tune` or in the file. The file (`name = value`, `[peer ADDRESS]`, `#` comments) takes precedence over \
@@ -46,7 +49,8 @@ struct Serve: AsyncParsableCommand {
   struct Flags: ParsableArguments {
     @Option(
       help: ArgumentHelp(
-        "Directory of the log and the state; created if missing. Default: that of `init`.", valueName: "dir"))
+        "Directory of the log and the state; made private, and created if missing. Default: that of `init`.",
+        valueName: "dir"))
     var dataDir: String?
 
     @Option(
@@ -92,9 +96,10 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
-        After the permanent loss of a quorum, start a new group from this replica alone. Choose the survivor whose last \
-        log entry has the highest term, and among those the highest index (`streamdiff check`); any other choice can lose \
-        committed writes. Has no effect on later starts.
+        After the permanent loss of a quorum, start a new group from this replica alone, which stops the former group on \
+        contact. Choose the survivor whose last log entry has the highest term, and among those the highest index \
+        (`streamdiff check`); any other choice can lose committed writes. On a fenced member, give the id of the successor \
+        to take its place. Has no effect on later starts.
         """, valueName: "group-id"))
     var forceNewGroup: String?
 
@@ -302,13 +307,10 @@ struct Serve: AsyncParsableCommand {
       text.split(separator: ",", omittingEmptySubsequences: false), option: "--peers \(text)")
   }
 
-  private func warnOfInferredGroup(of setup: ServerSetup, logger: Logger) {
-    guard !PathText.exists(setup.memberPath) else { return }
-    let message =
-      "this server has invited members and has no data, so it waits to be added to their group. If nobody has joined, "
-      + "empty the data directory and run `streamdiff init --restore BACKUP`, or remove \(setup.invitationsPath) to start "
-      + "without data"
-    logger.warning("\(message)")
+  /// The server cannot close a directory that belongs to another user, so it closes what it creates there.
+  private static func tightenUmask(for directory: String) {
+    var status = stat()
+    if stat(directory, &status) == 0, status.st_uid != geteuid(), geteuid() != 0 { umask(0o077) }
   }
 
   func run() async throws {
@@ -327,13 +329,6 @@ struct Serve: AsyncParsableCommand {
       replica.nodeID = flags.nodeID.map { NodeID($0) }
       replica.peers = try Self.peers(flags.peers)
       replica.joins = flags.join
-      if flags.nodeID == nil, flags.peers == nil, !ServerSetup.hasData(in: directory),
-        let setup, let node = try setup.memberNode()
-      {
-        replica.nodeID = node
-        replica.joins = true
-        warnOfInferredGroup(of: setup, logger: logger)
-      }
       replica.zone = zones.zone
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }
       let keepsAddress = flags.peers == nil && address.port == setup?.listen.port
@@ -360,14 +355,20 @@ struct Serve: AsyncParsableCommand {
       server.limits.connections = flags.maxConnections
       server.transfers = flags.maxTransfers
       server.traceDirectory = flags.trace
-      if flags.probe {
-        try server.probe(logger: logger)
-        return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version)
+      if flags.probe { try server.probe(logger: logger) }
+      if let setup, let missing = try MissingData(in: directory, of: setup, at: location) {
+        try await missing.prepare(&server, listens: !flags.probe, logger: logger)
       }
+      if flags.probe { return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version) }
+      Self.tightenUmask(for: directory)
+      let ownSetup: ServerSetup? = setup?.keepsData(in: directory) == true ? setup : nil
       let upgrade = InPlaceUpgrade()
       Tracing.start(service: "streamdiff", version: StreamDiff.version) { logger.warning("\($0)") }
       var configuration = ServiceGroupConfiguration(
-        services: [ServerService(configuration: server, hooks: hooks, upgrade: upgrade, logger: logger)],
+        services: [
+          ServerService(
+            configuration: server, setup: ownSetup, hooks: hooks, upgrade: upgrade, logger: logger)
+        ],
         gracefulShutdownSignals: [.sigterm, .sigint], logger: logger)
       configuration.maximumGracefulShutdownDuration =
         .seconds(60) + (hooks.hookStop == nil ? .zero : hooks.hookTimeout.duration)

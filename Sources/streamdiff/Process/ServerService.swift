@@ -12,6 +12,8 @@ import UnixSignals
 /// Runs a server from start to graceful shutdown or upgrade.
 struct ServerService: Service {
   let configuration: ServerConfiguration
+  /// `nil` unless the data directory is that of a setup.
+  let setup: ServerSetup?
   let hooks: HookOptions
   let upgrade: InPlaceUpgrade
   let logger: Logger
@@ -44,6 +46,8 @@ struct ServerService: Service {
     server.whenFailed { input.yield(.failure($0)) }
     let keeper = Task { await Allocator.freeIdle() }
     defer { keeper.cancel() }
+    let recorder = Task { try await setup?.recordMembership(of: server, logger: logger) }
+    defer { recorder.cancel() }
     let reloader = Task {
       for await _ in hangups {
         await server.reloadTLS()

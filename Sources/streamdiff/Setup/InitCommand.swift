@@ -14,11 +14,12 @@ struct InitCommand: AsyncParsableCommand {
         sudo streamdiff init --renew
         sudo streamdiff init --join
         sudo streamdiff init --restore /mnt/backups ./streamdiff-copy
+        sudo streamdiff init --empty
 
-      It creates a CA, the server's certificate and roles.conf, and overwrites nothing. As root under systemd, it also \
-      enables and starts the service. Otherwise run `streamdiff serve`, which needs no flags.
+      It creates a CA, the server's certificate and roles.conf, and overwrites nothing. As root, it creates the system \
+      user `streamdiff`, and under systemd it enables and starts the service. Otherwise run `streamdiff serve`, which needs no flags.
 
-      Standard output has only the token. Give it to `streamdiff login`.
+      Standard output has only the token, and a file that gets it becomes private. Give it to `streamdiff login`.
 
       --join sets up a further member. It reads the line of `streamdiff invite --member` from standard input, a prompt or \
       --token-file. On a host that has joined, it renews the certificate.
@@ -27,6 +28,8 @@ struct InitCommand: AsyncParsableCommand {
       COPY is a copy of the setup directory of any age, or its ca.key with --address. Leave out COPY if the setup is in \
       place, and BACKUP too if the data is. It overwrites no data, and rebuilds the certificate, the owners and the unit. \
       It refuses an address of a group that still has a quorum.
+
+      --empty lets a server that has lost its data start without any, as a single server. It keeps the CA and the roles.
 
       \(Exit.table)
       """)
@@ -58,6 +61,7 @@ struct InitCommand: AsyncParsableCommand {
   var tokenFile: String?
   @Flag(help: "Bring a server back from a backup and a copy of its setup, or from the files in place.")
   var restore = false
+  @Flag(help: "Let the server of this setup start without its data.") var empty: Bool = false
   @Option(
     help: ArgumentHelp(
       "With --restore: where other machines reach this one. Default: as in the setup.", valueName: "host:port"
@@ -72,10 +76,10 @@ struct InitCommand: AsyncParsableCommand {
   private var dataDirectory: String? { dataDir.map(PathIdentity.canonical) }
 
   func validate() throws {
-    let modes = [renew, join, restore].count(where: \.self)
-    guard modes <= 1 else { throw ValidationError("give only one of --renew, --join and --restore") }
+    let modes = [renew, join, restore, empty].count(where: \.self)
+    guard modes <= 1 else { throw ValidationError("give only one of --renew, --join, --restore and --empty") }
     if newCa, modes > 0 {
-      throw ValidationError("--renew, --join and --restore keep the CA: leave out --new-ca")
+      throw ValidationError("--renew, --join, --restore and --empty keep the CA: leave out --new-ca")
     }
     guard modes == 1 || !hosts.isEmpty else {
       throw ValidationError(
@@ -87,6 +91,9 @@ struct InitCommand: AsyncParsableCommand {
     }
     if join, !hosts.isEmpty {
       throw ValidationError("--join takes no arguments: the line from `invite --member` names this host")
+    }
+    if empty, !hosts.isEmpty {
+      throw ValidationError("--empty takes no arguments: the setup names this host")
     }
     if !join, tokenFile != nil { throw ValidationError("--token-file needs --join") }
     if !restore, address != nil { throw ValidationError("--address needs --restore") }
@@ -120,6 +127,7 @@ struct InitCommand: AsyncParsableCommand {
       if renew { return try await renewCertificate(adding: addresses.map(\.host)) }
       if join { return try await joinGroup(listen: listen) }
       if restore { return try await restoreServer(at: addresses.first, listen: listen) }
+      if empty { return try await startEmpty(listen: listen) }
       let installer = ServerInstaller(
         in: location.directories[0], address: addresses[0], listen: listen,
         dataDirectory: dataDirectory)
@@ -209,6 +217,22 @@ struct InitCommand: AsyncParsableCommand {
     if restored?.isComplete == false { throw Exit.partial }
   }
 
+  private func startEmpty(listen: ServerAddress?) async throws {
+    let server = try EmptyStart(in: location.directories[0], dataDirectory: dataDirectory)
+    let setup = server.installer.setup
+    guard listen == nil || listen == setup.listen else {
+      throw ClientFailure.unchanged("--empty keeps the settings: edit \(setup.path) for another --listen")
+    }
+    try await server.run()
+    try await start(server.installer) { isRunning in
+      guard !json else { return Output.print(JSON.object(fields(of: setup, isRunning: isRunning)).text) }
+      Output.print("\(setup.address) starts without data in \(setup.dataDirectory)")
+      if isRunning { return Output.print(serviceText(setup)) }
+      let data: [String] = server.usesOwnDirectory ? [] : ["--data-dir", setup.dataDirectory]
+      Output.note("\nStart the server:   \(location.hint(["serve"] + data))\n")
+    }
+  }
+
   private func renewCertificate(adding hosts: [String]) async throws {
     let directory = try location.authorityDirectory()
     guard let setup = try ServerSetup(in: directory) else {
@@ -246,6 +270,7 @@ struct InitCommand: AsyncParsableCommand {
     let setup = installer.setup
     let advice =
       "keep a secret copy of \(setup.caKeyPath) on another host: no backup holds it, and a restore needs it"
+    Output.protectSecret()
     guard !json else {
       Output.complain(advice)
       let members = [("token", JSON.string(installed.token.text))] + fields(of: setup, isRunning: isRunning)

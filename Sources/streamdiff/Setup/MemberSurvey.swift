@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffReplica
 import StreamDiffService
 import StreamDiffTransport
 
@@ -202,7 +203,6 @@ extension ServerSetup {
   /// Whether the directory knows all tokens, because its server has neither run nor been part of a group.
   var isUnused: Bool {
     guard !PathText.exists(memberPath), !PathText.exists(invitationsPath) else { return false }
-    let names = try? CredentialFile.names(in: dataDirectory)
-    return names?.allSatisfy { $0.hasPrefix(".") || $0 == "lost+found" } ?? false
+    return (try? DataDirectory.use(of: dataDirectory)) == .reserved
   }
 }

@@ -107,6 +107,8 @@ struct ServerInstaller {
       try CredentialFile.create(setup.rolesPath, Array(CertificateDirectory.rolesHeader.utf8), mode: 0o644)
       try CredentialFile.create(setup.path, Array(setup.text.utf8), mode: 0o644)
       try await installUnit(for: user)
+      if try DataDirectory.use(of: setup.dataDirectory) == .waiting { try removeLeftovers() }
+      try allowEmptyStart()
       let purpose = TokenPurpose.operating
       let issued = try TokenIssuer(setup.directory).issue(
         for: purpose, label: purpose.defaultLabel, lifetime: purpose.defaultLifetime,
@@ -129,7 +131,10 @@ struct ServerInstaller {
     guard usesSystemd || SystemTools.path(of: "useradd") != nil else {
       return SystemUser(named: DeploymentService.serverUser)
     }
-    return try await SystemUser.ensure(DeploymentService.serverUser, home: Self.systemDataDirectory)
+    if let user = SystemUser(named: DeploymentService.serverUser) { return user }
+    let user = try await SystemUser.ensure(DeploymentService.serverUser, home: Self.systemDataDirectory)
+    Output.note("created the system user \(user.name), as whom the server runs\n")
+    return user
   }
 
   /// Gives existing files the owners and modes of a new setup, and writes the unit if it is missing.
@@ -215,7 +220,9 @@ struct ServerInstaller {
   func prepareDataDirectory(for user: SystemUser?) async throws {
     let path = setup.dataDirectory
     try CredentialFile.createParents(of: path + "/")
-    if try CredentialFile.names(in: path).allSatisfy([".", "..", "lost+found"].contains) {
+    if try CredentialFile.names(in: path).allSatisfy(
+      [".", "..", "lost+found", DataDirectory.lockName].contains)
+    {
       try CredentialFile.Access(mode: 0o700, user: user?.id, group: user?.group).apply(to: path)
     }
     if usesSystemd, let user, await !user.canRun(["test", "-w", path]) {

@@ -58,7 +58,8 @@ struct ServerRestore {
   func restore(from argument: String, options: ServerBackupOptions, showsProgress: Bool) async throws
     -> ServerBackup.Restored
   {
-    guard !PathText.exists(setup.dataDirectory + "/format") else {
+    let hasFormat: Bool = PathText.exists(setup.dataDirectory + "/format")
+    guard try !hasFormat || DataDirectory.use(of: setup.dataDirectory) != .used else {
       throw ClientFailure.unchanged(
         "\(setup.dataDirectory) has data, and a restore overwrites nothing: move it away, or keep it and run "
           + "`streamdiff init --restore` without arguments")
@@ -75,6 +76,7 @@ struct ServerRestore {
       if !PathText.exists(setup.rolesPath) { try rebuildRoles(from: records) }
       if !PathText.exists(setup.path) { try setup.save() }
       try CredentialFile.createParents(of: setup.dataDirectory)
+      if hasFormat { try installer.removeLeftovers() }
       restored = try await backup.restore(into: setup.dataDirectory, showsProgress: showsProgress)
     } catch {
       try inventory.removeAdditions()

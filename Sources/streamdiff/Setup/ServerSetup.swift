@@ -54,7 +54,7 @@ struct SetupOption: ParsableArguments {
     for directory in directories {
       guard let found = try ServerSetup(in: directory) else { continue }
       guard let path, setup == nil else { return found }
-      if PathIdentity.canonical(path) == PathIdentity.canonical(found.dataDirectory) { return found }
+      if found.keepsData(in: path) { return found }
     }
     if let setup {
       throw TLSError("\(setup) has no \(ServerSetup.fileName): run `streamdiff init` with this --setup")
@@ -92,12 +92,12 @@ struct ServerSetup: Equatable {
   var invitationsPath: String { "\(directory)/invitations" }
   var files: [String] { [caKeyPath, caPath, certificatePath, keyPath, rolesPath, memberPath, path] }
 
-  var hasData: Bool { Self.hasData(in: dataDirectory) }
+  /// A server that waits to be added has no log yet, and an unfinished restore has no format.
+  var hasData: Bool { PathText.exists(dataDirectory + "/format") && PathText.exists(dataDirectory + "/wal") }
   var hasMemberData: Bool { PathText.exists(dataDirectory + "/members") }
 
-  /// A server that waits to be added has no log yet, and an unfinished restore has no format.
-  static func hasData(in path: String) -> Bool {
-    PathText.exists(path + "/format") && PathText.exists(path + "/wal")
+  func keepsData(in path: String) -> Bool {
+    PathIdentity.canonical(path) == PathIdentity.canonical(dataDirectory)
   }
 
   /// The paths of the records of tokens, relative to a setup directory.
@@ -170,7 +170,7 @@ extension ServerSetup {
   }
 
   /// The node as which the server waits to be added, if it has no data.
-  /// - Returns: `nil` unless the server has joined a group, or has invited a member.
+  /// - Returns: `nil` unless the server has been in a group, or has invited a member.
   func memberNode() throws(TLSError) -> NodeID? {
     guard PathText.exists(memberPath) else { return hasInvited ? NodeID(1) : nil }
     guard let number = try Self.settings(in: memberPath)["node-id"].flatMap({ UInt64($0) }), number > 0 else {

@@ -26,7 +26,7 @@ package enum SystemdUnit {
     EnvironmentFile=-\(environmentFile)
     ExecStart=\(commandLine(program, ["serve", "--data-dir", dataDirectory])) $STREAMDIFF_OPTIONS
     ExecReload=/bin/sh -c 'kill -HUP $$MAINPID'
-    ReadWritePaths=\(word(dataDirectory))
+    ReadWritePaths=\(optionalPath(dataDirectory))
     UMask=0077
     LimitNOFILE=65536
     Restart=on-failure
@@ -47,6 +47,9 @@ package enum SystemdUnit {
     """
   }
 
+  /// Without the prefix, systemd would restart a server whose directory is missing for ever, and never let it say why.
+  private static func optionalPath(_ path: String) -> String { word("-" + path) }
+
   /// A drop-in that gives the package's unit another data directory.
   package static func serverOverride(program: String, dataDirectory: String) -> String {
     """
@@ -56,7 +59,7 @@ package enum SystemdUnit {
     [Service]
     ExecStart=
     ExecStart=\(commandLine(program, ["serve", "--data-dir", dataDirectory])) $STREAMDIFF_OPTIONS
-    ReadWritePaths=\(word(dataDirectory))
+    ReadWritePaths=\(optionalPath(dataDirectory))
     ProtectHome=read-only
 
     """
