@@ -14,9 +14,9 @@ struct Health: AsyncParsableCommand {
         streamdiff health --server 10.0.0.1:7400
         streamdiff health --json | jq -r '.members[].version'
 
-      With NAME, it lists what needs a person, with the remedies: failed, unhealthy, held or silent machines, a halted rollout, \
-      machines on a dropped version, a removed channel stable, a mirror that is far behind, or an incomplete list of machines. \
-      It finds its token as `publish` does. After a server's start, it waits up to 30s for the machines to report again.
+      With NAME, it lists what needs a person, with the remedies: failed, unhealthy, held, stalled or silent machines, a halted \
+      rollout, machines on a dropped version, a removed channel stable, a mirror that is far behind, or an incomplete list of \
+      machines. It finds its token as `publish` does. After a server's start, it waits up to 30s for the machines to report again.
 
       Without NAME, it finds the members through any of them, asks each one directly, and lists all alarms with their remedies. \
       That needs no quorum, and any role may run it.
@@ -41,11 +41,18 @@ struct Health: AsyncParsableCommand {
     help: ArgumentHelp(
       "With NAME, how far its mirror may be behind the source. (default: 5m)", valueName: "time"))
   var maxLag: TimeSpan?
+  @Option(
+    parsing: .unconditional,
+    help: ArgumentHelp(
+      "With NAME, how long a machine may be behind without progress. (default: 10m)", valueName: "time"))
+  var maxStall: TimeSpan?
 
   func validate() throws {
     guard timeout?.duration != .zero else { throw ValidationError("--timeout must be more than 0") }
     guard maxLag?.duration != .zero else { throw ValidationError("--max-lag must be more than 0") }
     guard maxLag == nil || target != nil else { throw ValidationError("--max-lag needs NAME") }
+    guard maxStall?.duration != .zero else { throw ValidationError("--max-stall must be more than 0") }
+    guard maxStall == nil || target != nil else { throw ValidationError("--max-stall needs NAME") }
   }
 
   func run() async throws {
@@ -60,12 +67,14 @@ struct Health: AsyncParsableCommand {
     }
     let limit = timeout?.duration ?? .seconds(45)
     let lagLimit = maxLag?.duration ?? FleetVerdict.defaultLagLimit
+    let stallLimit = maxStall?.duration ?? Standstill.defaultLimit
     let overview: ChannelOverview
     do {
       let client = try connection.client()
       let answer = try await withDeadline(.now + limit) { () -> ChannelOverview in
         try await client.opened().closing { client in
           var status = ChannelStatus(of: target, from: client, on: connection)
+          status.stallLimit = stallLimit
           while true {
             let overview = try await status.overview(lagLimit: lagLimit)
             guard overview.verdict.isHealthy, overview.verdict.isProvisional else { return overview }

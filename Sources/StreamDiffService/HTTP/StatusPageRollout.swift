@@ -57,7 +57,8 @@ extension StatusPage {
         // The counts refer to the target of the groups, which may be a moment older or newer than the history.
         const number = groups.length ? groups[0].target : tag.version;
         return {
-          keyspace, name, number, total: machineCount(groups), move: tag?.version === number ? tag.move : null,
+          keyspace, name, number, total: machineCount(groups), stopped: sum(groups.map(each => each.ended)),
+          move: tag?.version === number ? tag.move : null,
           version: history?.versions.find(each => each.version === number),
           batches: batchesOf(keyspace, fleet.rollouts).find(each => each.channel === name),
           hasProblem: rollout?.verdict.problems.some(each => each.channel === name) ?? false,
@@ -111,7 +112,7 @@ extension StatusPage {
           element("small", shares.filter(each => each.tone !== "ok").map(each => element(`span.${each.tone}`, label(each))))));
     }
 
-    function progress({ number, total, counts, batches }) {
+    function progress({ number, total, counts, stopped, batches }) {
       if (!total) return element("div.progress", element("div.bar"), element("p.muted", "No machine follows this channel."));
       // The states compare machines with the channel, so their bar would shrink while a candidate advances.
       if (isRunning(batches)) {
@@ -121,7 +122,8 @@ extension StatusPage {
         return progressBar(`${count(batches.machines.done)} of ${count(taking)} done`, [...turns, others]);
       }
       const summary = number ? `${count(counts.current)} of ${count(total)} up to date` : counted(total, "machine");
-      return progressBar(summary, Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] })));
+      const states = Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] - (name === "silent" ? stopped : 0) }));
+      return progressBar(summary, [...states, { tone: "unknown", name: "stopped", number: stopped }]);
     }
 
     function waysOut(ways) {
@@ -190,6 +192,7 @@ extension StatusPage {
         return machine.healthy ? "Its health check passes" : "Its health check fails";
       };
       return [
+        machine.problem === "stalled" && `No progress for ${age(machine.standstill_seconds)}`,
         state !== "silent" ? delay() : machine.ended ? `Ended cleanly ${age(machine.age_seconds)} ago` : `No report for ${age(machine.age_seconds)}`,
         failure && failed(failure), health(), machine.stopped && "The machine has stopped deploying",
         machine.name_shared && "Several followers share this name",
@@ -205,7 +208,10 @@ extension StatusPage {
       machines.sort((a, b) => urgency(a) - urgency(b) || a.name.localeCompare(b.name, "en", { numeric: true }));
       const [shown, button] = fold(list, machines, limit, "machine");
       const runs = each => each.version ? ` · runs v${each.version}${each.other_content ? " (other content)" : ""}` : "";
-      const state = each => each.ended ? badge("unknown", "stopped") : badge(STATES[each.state], each.state);
+      const state = each => {
+        if (each.problem === "stalled") return badge("warning", "stalled");
+        return each.ended ? badge("unknown", "stopped") : badge(STATES[each.state], each.state);
+      };
       const rows = shown.map(each => element("div.row.machine",
         element("div", clipped("b.name", each.name), [each.destination, each.identity].filter(Boolean).map(text => clipped("small", text))),
         state(each), element("div.reason", reasons(each, time)), clipped("small.position", `${subjectOf(each)}${runs(each)}`)));

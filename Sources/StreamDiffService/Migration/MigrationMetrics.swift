@@ -65,7 +65,8 @@ extension MigrationHost {
       if let problem = status.problem {
         report.alarm(
           health, "the migration of keyspace \(name) is not copying: \(problem)",
-          remedy: "Run `streamdiff migrate status --keyspace \(name)`.", keyspace: name)
+          remedy: "Run `streamdiff migrate status --keyspace \(name)`.", keyspace: name,
+          topic: .leader("migration of \(name)"))
       }
     }
     report.table("migrations", rows)

@@ -44,7 +44,8 @@ final class EventHook: Sendable {
       } catch {
         try Task.checkCancellation()
         failures.add(1)
-        logger.warning("\(ClientFailure(error).detail); its event was: \(event.kind) in \(event.keyspace)")
+        let subject = event.keyspace.map { " in \($0)" } ?? ": \(event.text)"
+        logger.warning("\(ClientFailure(error).detail); its event was: \(event.kind.rawValue)\(subject)")
       }
     }
   }

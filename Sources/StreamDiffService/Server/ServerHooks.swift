@@ -16,7 +16,8 @@ public struct ServerHooks: Sendable {
 
   /// Called when a group member starts to wait for its group before `onStart`.
   package var onWaiting: (@Sendable (ServerAddress) -> Void)?
-  /// Runs on the leader for each release, rollback, halt and change of a verdict. An error is logged.
+  /// Runs on the leader for each release, rollback, halt and change of a verdict, and on any member for its alarms. An error
+  /// is logged.
   package var onEvent: (@Sendable (FleetEvent) async throws -> Void)?
 
   public init() {}

@@ -28,7 +28,9 @@ struct ServerMetrics: Sendable {
     if let latencies = replica.latencies { add(latencies, to: &report) }
     if let rpc { add(rpc, to: &report) }
     tls?.report(to: &report)
-    for node in network?.outdatedMembers ?? [] { report.alarm(ReleaseFloor.alarm(about: node)) }
+    for node in network?.outdatedMembers ?? [] {
+      report.alarm(ReleaseFloor.alarm(about: node), topic: .group("release of \(node.rawValue)"))
+    }
     network?.replication.totals.report(to: &report)
     network?.handlers.patches.report(to: &report)
     report.add(

@@ -53,7 +53,14 @@ final class ServerMonitoring: Sendable {
       if let started { return started.hook }
       let hook = EventHook(configuration.hooks, logger: logger)
       sources.add { report, _ in hook.report(to: &report) }
-      started = (hook, Task { try await hook.run() })
+      let alarms = AlarmWatcher(
+        sources: sources, election: configuration.replica.timers.election,
+        current: { self.current.withLock { $0 } }, deliver: { hook.add($0) })
+      let task = Task {
+        async let _ = alarms.run()
+        try await hook.run()
+      }
+      started = (hook, task)
       return hook
     }
   }

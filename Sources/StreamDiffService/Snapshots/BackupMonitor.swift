@@ -123,13 +123,15 @@ final class BackupMonitor: Sendable {
       report.alarm(
         .warning, "the last backup failed: \(reason)",
         remedy:
-          "The server's log has the hook's output. Remove the cause, then run `streamdiff snapshot create` to try again."
+          "The server's log has the hook's output. Remove the cause, then run `streamdiff snapshot create` to try again.",
+        topic: .own("backup")
       )
     case .overdue(let age):
       report.alarm(
         .warning, "the scheduled backup is overdue: there has been none for \(Int(age.seconds)) s",
         remedy:
-          "Give every member the same --hook-snapshot and --snapshot-interval. `streamdiff snapshot create` makes a backup now, or says why it cannot."
+          "Give every member the same --hook-snapshot and --snapshot-interval. `streamdiff snapshot create` makes a backup now, or says why it cannot.",
+        topic: .group("overdue backup")
       )
     case nil: break
     }
@@ -171,11 +173,13 @@ final class BackupMonitor: Sendable {
         // The reason may name any keyspace.
         report.alarm(
           .warning, "the last backup to \(backup.repository) failed: \(reason)",
-          remedy: "Remove the cause, then run `streamdiff repo backup` again. \(forget)", keyspace: "(all)")
+          remedy: "Remove the cause, then run `streamdiff repo backup` again. \(forget)", keyspace: "(all)",
+          topic: .group("failed backup to \(backup.repository)"))
       case .overdue:
         report.alarm(
           .warning, "the backup to \(backup.repository) is overdue: there has been none for \(age) s",
-          remedy: "Check that `streamdiff repo backup --follow` is running. \(forget)")
+          remedy: "Check that `streamdiff repo backup --follow` is running. \(forget)",
+          topic: .group("overdue backup to \(backup.repository)"))
       case nil: break
       }
     }

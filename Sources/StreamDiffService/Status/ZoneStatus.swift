@@ -9,7 +9,7 @@ extension ZoneMonitor {
       if replica.raft.role == .leader,
         let alarm = replica.clockVerdict?.standing.alarm(ofLeader: replica.raft.id)
       {
-        report.alarm(alarm)
+        report.alarm(alarm, topic: .own("clock"))
       }
       compareClocks(to: &report)
     }
@@ -45,7 +45,8 @@ extension ZoneMonitor {
         .warning,
         "the clock of node \(link.key.node.rawValue) is \(Int(skew.seconds.rounded())) s "
           + "\(ahead > behind ? "ahead of" : "behind") that of node \(network.node.rawValue)",
-        remedy: "Synchronize the clocks. Keys expire on time only while a majority of them agrees.")
+        remedy: "Synchronize the clocks. Keys expire on time only while a majority of them agrees.",
+        topic: .group("clock of \(link.key.node.rawValue)"))
     }
   }
 }

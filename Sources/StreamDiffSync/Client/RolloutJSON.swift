@@ -10,7 +10,7 @@ extension RolloutStatus {
       ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
       ("counts", counts.json), ("ended", .number(ended)),
       ("version_without_channel", versionWithoutChannel.map { .number($0) } ?? .null),
-      ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
+      ("groups", .array(groups.map(\.json))),
       ("machines", .array(machines.map { json(of: $0) })), ("members", .array(members.map(\.json))),
       ("batches", .array(batches.map(\.json))), ("unhealthy", .number(unhealthy)),
     ]
@@ -74,6 +74,12 @@ extension RolloutStatus.Counts {
   }
 }
 
+extension RolloutStatus.Group {
+  fileprivate var json: JSON {
+    .object(position.members + [("counts", counts.json), ("ended", .number(ended))])
+  }
+}
+
 extension RolloutStatus.Position {
   fileprivate var members: [(String, JSON)] {
     [
@@ -115,6 +121,7 @@ extension RolloutStatus.Machine {
       ("takes_turns", .bool(report.turn != nil)), ("turn", .nonEmpty(report.standing?.rawValue)),
       ("healthy", report.isHealthy.map { .bool($0) } ?? .null),
       ("failing_check", held.failingCheck?.json ?? .null),
+      ("standstill_seconds", .decimal(standstill.seconds)),
     ]
     return names + position.members + details + remarks + batches
   }

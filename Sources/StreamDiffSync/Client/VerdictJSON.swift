@@ -16,10 +16,18 @@ extension FleetEvent {
   package var json: JSON {
     .object([
       ("event", .string(kind.rawValue)), ("text", .string(text)), ("warning", .bool(isWarning)),
-      ("time", .number(time)), ("keyspace", .string(keyspace.description)),
+      ("time", .number(time)), ("keyspace", .nonEmpty(keyspace?.description)),
       ("channel", .nonEmpty(channel?.description)), ("version", .version(version ?? 0)),
       ("previous_version", .version(previousVersion ?? 0)), ("writer", .nonEmpty(note?.writer)),
       ("message", .nonEmpty(note?.message)), ("problems", .array(problems.map(\.json))),
+      ("alarm", raised.map { json(of: $0.alarm) } ?? .null),
+    ])
+  }
+
+  private func json(of alarm: Alarm) -> JSON {
+    .object([
+      ("health", .string(alarm.level.rawValue)), ("problem", .string(alarm.problem)),
+      ("remedy", .string(alarm.remedy)), ("node_id", node.map { .number($0.rawValue) } ?? .null),
     ])
   }
 }

@@ -68,6 +68,8 @@ package final class PullReporter: Sendable {
     var due: ContinuousClock.Instant = .now
     var downloadDue: ContinuousClock.Instant = .now
     var resending: Backoff = PullReporter.resending
+    let start: ContinuousClock.Instant = .now
+    var work: WorkMeter = WorkMeter()
   }
 
   /// The transfer that is running.
@@ -188,6 +190,14 @@ package final class PullReporter: Sendable {
     }
   }
 
+  /// Sends the present state and waits for the answer, because the process may die in its next step.
+  func reportNow() async {
+    guard let client = client.withLock({ $0 }) else { return }
+    let report = state.withLock(\.report)
+    let connection = report.follows ? client.connection : client.reads.connection
+    _ = try? await withDeadline(.now + Self.callTimeout) { await self.send(report, on: connection) }
+  }
+
   /// Returns once for each `rollout retry`. The caller then has to call `RoundDriver.retry`, and start a round.
   func waitForRetry() async throws {
     try await state.waitUnlessCancelled { $0.retry.take() ? () : nil }
@@ -200,9 +210,19 @@ package final class PullReporter: Sendable {
 
   private var receivedBytes: UInt64 { client.withLock { $0 }?.bytesReceived ?? 0 }
 
+  /// All bytes that this process has read and written; 0 if the kernel does not count them.
+  private static func processedBytes() -> UInt64 {
+    let counters = ProcFileSystem.counters(in: "self/io")
+    return counters["rchar", default: 0] + counters["wchar", default: 0]
+  }
+
+  /// The build, once it has run for long enough to be reported.
+  private var longBuild: Build? {
+    building.withLock { $0 }.flatMap { $0.start.duration(to: .now) >= Self.downloadInterval ? $0 : nil }
+  }
+
   private var download: MachineReport.Download? {
-    guard let build = building.withLock({ $0 }), build.start.duration(to: .now) >= Self.downloadInterval
-    else { return nil }
+    guard let build = longBuild else { return nil }
     let received = max(receivedBytes, build.receivedBefore) - build.receivedBefore
     guard received >= Self.smallestDownload else { return nil }
     return .init(
@@ -258,6 +278,11 @@ package final class PullReporter: Sendable {
     next.described.download = download.map {
       .now < repetition.downloadDue ? sent?.described.download ?? $0 : $0
     }
+    if let build = longBuild {
+      let now = repetition.start.duration(to: .now)
+      repetition.work.observe(building: build.offer?.content, now: now, readBytes: Self.processedBytes)
+    }
+    next.described.workSteps = repetition.work.steps
     let rpc: RPCClient? = connection.current
     let isNewConnection: Bool = rpc != nil && rpc !== repetition.used
     var hasNews: Bool = next != sent

@@ -62,6 +62,8 @@ extension HeldReport {
     self.init(try MachineReport(message.report), from: identity, age: ProtoCoding.age(message.age_ms))
     span = .milliseconds(message.span_ms)
     hidesFollower = message.hides_follower != 0
+    standstill.duration = .milliseconds(message.unchanged_ms)
+    standstill.restarts = Int(message.restarts)
     isReloaded = message.reloaded != 0
     isNameShared = message.name_is_shared != 0
   }
@@ -73,6 +75,8 @@ extension HeldReport {
     message.age_ms = age.microseconds / 1000
     message.span_ms = ProtoCoding.milliseconds(span)
     message.hides_follower = hidesFollower ? 1 : 0
+    message.unchanged_ms = ProtoCoding.milliseconds(standstill.duration)
+    message.restarts = UInt32(clamping: standstill.restarts)
     message.reloaded = isReloaded ? 1 : 0
     message.name_is_shared = isNameShared ? 1 : 0
   }
@@ -111,6 +115,7 @@ extension MachineReport {
     isStarting = message.starting != 0
     takesRetries = message.takes_retries != 0
     retry = message.retry
+    workSteps = message.work_steps
     isRetrying = message.retrying != 0
     turn = try TurnReport(message.turn)
     if message.health != STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN {
@@ -174,6 +179,7 @@ extension MachineReport {
     }
     message.retry = retry
     message.retrying = isRetrying ? 1 : 0
+    message.work_steps = workSteps
     message.remaining_delay_ms = UInt64(ProtoCoding.milliseconds(remainingDelay))
     message.interval_ms = ProtoCoding.milliseconds(interval)
     message.certificate_expiry = certificate?.time ?? 0

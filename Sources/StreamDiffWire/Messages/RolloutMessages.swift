@@ -85,7 +85,7 @@ extension RolloutStatus {
       let position: Position = Position(
         channel: try ProtoCoding.string(group.pointee.channel, "channel"), target: group.pointee.target,
         version: group.pointee.version, isOtherContent: group.pointee.other_content != 0)
-      groups.append(Group(position, Counts(group.pointee.counts)))
+      groups.append(Group(position, Counts(group.pointee.counts), ended: Int(group.pointee.ended)))
     }
     for case let listed? in Array(message.members, count: message.n_members) {
       var member: Member = Member(
@@ -128,6 +128,7 @@ extension RolloutStatus {
       message.version = group.position.version
       message.other_content = group.position.isOtherContent ? 1 : 0
       message.counts = group.counts.encoded(in: &arena)
+      message.ended = UInt32(clamping: group.ended)
     }
     message.n_members = members.count
     message.members = arena.messages(members, streamdiff__v1__rollout_member__init) {
@@ -197,12 +198,14 @@ extension RolloutStatus.Machine {
       channel: held.report.channel, target: message.target, version: held.report.running?.version ?? 0,
       isOtherContent: message.other_content != 0)
     self.init(held, Self.states.dropFirst(Int(message.state.rawValue)).first ?? .behind, position)
+    standstill = .milliseconds(message.standstill_ms)
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__RolloutMachine, _ arena: inout MessageArena) {
     message.held = arena.message(streamdiff__v1__held_report__init, held.fill)
     message.state = .init(rawValue: UInt32(Self.states.firstIndex(of: state) ?? 0))
     message.target = position.target
+    message.standstill_ms = ProtoCoding.milliseconds(standstill)
     message.other_content = position.isOtherContent ? 1 : 0
   }
 }

@@ -22,8 +22,8 @@ struct HookOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
       """
-      Run on the leader for each release, rollback or halt, and when machines need attention or have recovered. It gets the \
-      event as JSON on standard input. A failure is logged.
+      Run for each release, rollback or halt, when machines need attention or have recovered, and when an alarm begins or \
+      ends. It gets the event as JSON on standard input. A failure is logged.
       """, valueName: "command"))
   var hookEvent: String?
 

@@ -29,6 +29,7 @@ struct ChannelStatus {
   private let connection: Connection
   /// `--watch` reads the moves again only after the group has applied a write.
   private var known: (index: LogIndex, moves: Moves)?
+  var stallLimit: Duration = Standstill.defaultLimit
 
   init(of selection: ChannelSelection, from client: StreamDiffClient, on connection: Connection) {
     self.selection = selection
@@ -73,7 +74,8 @@ struct ChannelStatus {
     async throws -> (overview: ChannelOverview, unreadTags: Int)
   {
     let channel = selection.channel?.description
-    let reports = try await reports()
+    var reports = try await reports()
+    reports.stallLimit = stallLimit
     let tags = channel.map { [$0] } ?? ChannelOverview.candidates(in: log, reports)
     if let channel {
       known = (log.index, [channel: log.moves])

@@ -38,7 +38,7 @@ struct ChannelStatusOutput {
   private var headline: String {
     let counts = overview.status.counts
     guard counts.total > 0 else { return "\(name): no machine has reported" }
-    return "\(name): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"
+    return "\(name): \(machineCount(counts.total)) (\(Tint.states(in: overview.status.statesText)))"
   }
 
   private var channelLines: [String] {
@@ -109,15 +109,17 @@ struct ChannelStatusOutput {
     return lines
   }
 
-  /// Counts the machines by the version that they run, the largest groups first: "9 on v12, 1 on v11".
+  /// Counts the machines by the version that they run, the largest groups first: "9 on v12, 1 on v11, 2 stopped".
   private static func machines(of channel: ChannelOverview.Channel) -> String {
-    let groups = channel.groups.sorted { $0.counts.total > $1.counts.total }
+    func running(_ group: RolloutStatus.Group) -> Int { group.counts.total - group.ended }
+    let groups = channel.groups.filter { running($0) > 0 }.sorted { running($0) > running($1) }
     var parts: [String] = groups.prefix(listedVersions).map { group in
       let place = group.position.version == 0 ? "without a version" : "on \(group.position.runsText)"
-      return "\(group.counts.total) \(place)"
+      return "\(running(group)) \(place)"
     }
-    let others = groups.dropFirst(listedVersions).reduce(0) { $0 + $1.counts.total }
+    let others = groups.dropFirst(listedVersions).reduce(0) { $0 + running($1) }
     if others > 0 { parts.append("\(others) on others") }
+    if channel.ended > 0 { parts.append("\(channel.ended) stopped") }
     return parts.joined(separator: ", ")
   }
 
@@ -134,6 +136,9 @@ struct ChannelStatusOutput {
 }
 
 extension ChannelOverview.Channel {
+  /// The machines that have stopped cleanly.
+  fileprivate var ended: Int { groups.reduce(0) { $0 + $1.ended } }
+
   fileprivate var json: JSON {
     let counts: [(String, JSON)] = RolloutStatus.State.allCases.map { state in
       let count: Int = groups.reduce(0) { $0 + $1.counts[state] }
@@ -144,7 +149,7 @@ extension ChannelOverview.Channel {
     let time: JSON = since.map { .string(readable(timestamp: $0)) } ?? .null
     return .object([
       ("channel", name.isEmpty ? .null : .string(name)), ("version", number), ("since", time),
-      ("message", message), ("counts", .object(counts)),
+      ("message", message), ("counts", .object(counts)), ("ended", .number(ended)),
     ])
   }
 }

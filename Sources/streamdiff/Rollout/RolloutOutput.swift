@@ -15,13 +15,15 @@ extension RolloutStatus {
       ] + warnings
     }
     var lines: [String] =
-      ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"] + warnings
+      ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: statesText)))"] + warnings
     lines += batchLines + unfinishedReturns.map { "\($0.rollout.channel): \($0.text)" }
     lines += [""] + groupLines(on: STDOUT_FILENO)
     if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
   }
+
+  var statesText: String { counts.text(ended: ended) }
 
   var batchLines: [String] { batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") } }
 
@@ -43,7 +45,7 @@ extension RolloutStatus {
       let position: Position = group.position
       return [
         position.channelText, position.targetText, position.runsText, "\(group.counts.total)",
-        group.counts.text,
+        group.counts.text(ended: group.ended),
       ]
     }
     let omitted: Int = groups.reduce(counts.total) { $0 - $1.counts.total }
@@ -60,11 +62,15 @@ extension RolloutStatus {
       let identity: String = machine.held.identity.key == nil ? "-" : machine.held.identity.name
       let age: String = readable(seconds: machine.held.age.seconds.rounded())
       return [name] + (hasIdentities ? [identity] : []) + [
-        machine.state.rawValue, machine.position.channelText, machine.position.runsText, "\(age) ago",
-        machine.details,
+        stateText(of: machine), machine.position.channelText, machine.position.runsText, "\(age) ago",
+        machine.details(isStalled: problem(of: machine) == .stalled),
       ]
     }
     return table([headings] + rows, minor: hasIdentities ? [1] : [], on: descriptor)
+  }
+
+  private func stateText(of machine: Machine) -> String {
+    machine.state == .silent && machine.held.report.hasEnded ? "stopped" : machine.state.rawValue
   }
 
   private func table(_ rows: [[String]], right: Set<Int> = [], minor: Set<Int> = [], on descriptor: Int32)
@@ -77,8 +83,13 @@ extension RolloutStatus {
 }
 
 extension RolloutStatus.Counts {
-  var text: String {
-    RolloutStatus.State.allCases.filter { self[$0] > 0 }.map { "\(self[$0]) \($0)" }.joined(separator: ", ")
+  /// A machine that has stopped cleanly is not called silent, because that is also the name of a problem.
+  /// - Parameter ended: the number of such machines.
+  fileprivate func text(ended: Int) -> String {
+    var counts = self
+    counts[.silent] -= ended
+    let states = RolloutStatus.State.allCases.filter { counts[$0] > 0 }.map { "\(counts[$0]) \($0)" }
+    return (states + (ended > 0 ? ["\(ended) stopped"] : [])).joined(separator: ", ")
   }
 }
 
@@ -91,9 +102,10 @@ extension RolloutStatus.Position {
 }
 
 extension RolloutStatus.Machine {
-  fileprivate var details: String {
+  fileprivate func details(isStalled: Bool) -> String {
     let report: MachineReport = held.report
     var parts: [String] = []
+    if isStalled { parts.append("no progress for \(readable(seconds: standstill.seconds.rounded()))") }
     if let failure = report.failure {
       let version: UInt64 = failure.content?.version ?? 0
       let subject: String = failure.stage == .held ? " back from v\(version)" : " of v\(version)"

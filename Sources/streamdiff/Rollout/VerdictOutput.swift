@@ -23,14 +23,10 @@ struct VerdictOutput {
     return lines
   }
 
-  /// A machine that has stopped cleanly is not called silent here, because that is also the name of a problem.
   private var machines: String {
     let status = overview.status
     guard status.counts.total > 0 else { return "no machine has reported" }
-    var counts = status.counts
-    counts[.silent] -= status.ended
-    let parts = [counts.text, status.ended > 0 ? "\(status.ended) stopped" : ""].filter { !$0.isEmpty }
-    return "\(machineCount(status.counts.total)) (\(parts.joined(separator: ", ")))"
+    return "\(machineCount(status.counts.total)) (\(status.statesText))"
   }
 
   /// A machine may be set up before the first release, or have a misspelled channel.

@@ -34,6 +34,27 @@ package struct Alarm: Hashable, Sendable {
   }
 }
 
+/// Identifies an alarm while its text changes, and says which member announces it to the event hook.
+package enum AlarmTopic: Hashable, Sendable {
+  /// It concerns the member that has it, and that member announces it.
+  case own(String)
+  /// Every member has it. The leader announces it, and also announces its end if it no longer leads by then.
+  case group(String)
+  /// Only the leader has it.
+  case leader(String)
+
+  var isOwn: Bool { if case .own = self { true } else { false } }
+}
+
+/// An alarm as a part of the server has reported it.
+package struct RaisedAlarm: Hashable, Sendable {
+  package let alarm: Alarm
+  package let topic: AlarmTopic
+  package let keyspace: String?
+}
+
 extension StatusReport {
-  package mutating func alarm(_ raised: Alarm) { alarm(raised.level, raised.problem, remedy: raised.remedy) }
+  package mutating func alarm(_ raised: Alarm, topic: AlarmTopic? = nil) {
+    alarm(raised.level, raised.problem, remedy: raised.remedy, topic: topic)
+  }
 }

@@ -45,7 +45,7 @@ package struct StatusReport: Sendable {
   private var positions: [String: Int] = [:]
   package private(set) var droppedSeries = 0
   package private(set) var tables: [StatusTable] = []
-  package private(set) var alarms: [StatusRow] = []
+  package private(set) var raised: [RaisedAlarm] = []
 
   package init() {}
 
@@ -77,16 +77,25 @@ package struct StatusReport: Sendable {
   /// - Parameters:
   ///   - remedy: what to do, as a sentence, with commands in backticks.
   ///   - keyspace: hides the alarm from callers that may not read this keyspace.
+  ///   - topic: `nil` for an alarm about this member whose text stays the same.
   package mutating func alarm(
-    _ health: HealthLevel, _ problem: String, remedy: String, keyspace: String? = nil
+    _ health: HealthLevel, _ problem: String, remedy: String, keyspace: String? = nil,
+    topic: AlarmTopic? = nil
   ) {
-    alarms.append(
+    let alarm: Alarm = .init(health, problem, remedy: remedy)
+    raised.append(RaisedAlarm(alarm: alarm, topic: topic ?? .own(problem), keyspace: keyspace))
+  }
+
+  /// The rows of the table `StatusTable.alarms`.
+  package var alarms: [StatusRow] {
+    raised.map { each in
       StatusRow(
-        health,
+        each.alarm.level,
         [
-          "problem": .text(problem), "remedy": .text(remedy),
-          "keyspace": keyspace.map { .text($0) } ?? .unknown,
-        ]))
+          "problem": .text(each.alarm.problem), "remedy": .text(each.alarm.remedy),
+          "keyspace": each.keyspace.map { .text($0) } ?? .unknown,
+        ])
+    }
   }
 
   /// The integers without labels.

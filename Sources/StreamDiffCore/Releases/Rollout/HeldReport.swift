@@ -15,6 +15,7 @@ package struct HeldReport: Hashable, Sendable {
   package var isNameShared: Bool = false
   /// Whether a single pull has taken the place of a follower that has not ended cleanly.
   package var hidesFollower: Bool = false
+  package var standstill: Standstill = Standstill()
 
   package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
     self.report = report

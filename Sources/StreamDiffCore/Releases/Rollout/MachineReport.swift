@@ -111,6 +111,8 @@ package struct MachineReport: Hashable, Sendable {
   package var isStarting: Bool = false
   package var interval: Duration?
   package var download: Download?
+  /// Rises while a long build reads or writes files. See `WorkMeter`.
+  package var workSteps: UInt32 = 0
   package var certificate: CertificateExpiry?
   /// For how long after this report the machine waits for `--spread`.
   package var remainingDelay: Duration?

@@ -22,6 +22,10 @@ package struct ReportCopies: Sendable {
   /// The members for which these copies count towards a majority.
   var mirrored: Set<DirectoryID> { Set(mirrors.filter(\.value.isWhole).keys) }
 
+  func reports(of machine: MachineKey, now: Duration) -> [HeldReport] {
+    mirrors.values.compactMap { $0.table[machine]?.held(from: machine.identity, now: now) }
+  }
+
   mutating func add(_ reports: [ReportBatch.Report], of batch: ReportBatch, now: Duration) {
     // While the mirror is out of the dictionary, changing it makes no copy.
     var mirror = mirrors.removeValue(forKey: batch.directory) ?? Mirror()

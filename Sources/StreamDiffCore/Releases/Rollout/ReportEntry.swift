@@ -9,6 +9,7 @@ struct ReportEntry: Sendable {
   let number: Int
   var isReloaded: Bool = false
   var hidesFollower: Bool = false
+  var standstill: Standstill = Standstill()
   /// For a copy, the process of the member that has sent it.
   var source: UInt64 = 0
   /// The table's position when this report last said something new.
@@ -30,13 +31,14 @@ struct ReportEntry: Sendable {
     since = time - held.span
     isReloaded = held.isReloaded
     hidesFollower = held.hidesFollower
+    standstill = held.standstill
     if held.isNameShared { sharedUntil = time + report.silence }
   }
 
   /// The fields that a repetition does not change.
   var lastingPart: MachineReport {
     var part = report
-    (part.sequence, part.download) = (0, nil)
+    (part.sequence, part.download, part.workSteps) = (0, nil, 0)
     if part.remainingDelay != nil { part.remainingDelay = .zero }
     part.failingCheck?.duration = .zero
     return part
@@ -56,6 +58,7 @@ struct ReportEntry: Sendable {
     var held = HeldReport(report, from: identity, age: now - time)
     (held.span, held.isReloaded, held.isNameShared) = (time - since, isReloaded, isNameShared(now: now))
     held.hidesFollower = hidesFollower
+    held.standstill = standstill
     return held
   }
 

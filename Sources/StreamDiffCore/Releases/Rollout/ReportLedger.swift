@@ -48,7 +48,8 @@ package struct ReportLedger: Sendable {
   package mutating func store(_ report: MachineReport, of machine: MachineKey, now: Duration) -> (
     outcome: ReportTable.Outcome, position: Int
   ) {
-    let outcome = own.store(report, in: machine.keyspace, from: machine.identity, now: now)
+    let elsewhere = copies.reports(of: machine, now: now)
+    let outcome = own.store(report, in: machine.keyspace, from: machine.identity, after: elsewhere, now: now)
     guard case .stored = outcome, let entry = own[machine] else { return (outcome, own.position) }
     let shared = ReportBatch.Report(entry.held(from: machine.identity, now: now), in: machine.keyspace)
     updateLinks { link in link.enqueue { $0.reports.append((shared, now)) } }

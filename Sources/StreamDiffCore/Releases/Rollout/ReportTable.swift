@@ -31,11 +31,17 @@ package struct ReportTable: Sendable {
     self.limitPerIdentity = limitPerIdentity
   }
 
+  /// - Parameter copies: the machine's reports to other members.
   package mutating func store(
-    _ report: MachineReport, in keyspace: KeyspaceName, from identity: ReporterIdentity, now: Duration
+    _ report: MachineReport, in keyspace: KeyspaceName, from identity: ReporterIdentity,
+    after copies: [HeldReport] = [], now: Duration
   ) -> Outcome {
     var entry = ReportEntry(report, time: now, number: received + 1)
     return update(MachineKey(report, in: keyspace, from: identity), now: now) { old in
+      let earlier = copies + (old.map { [$0.held(from: identity, now: now)] } ?? [])
+      if let latest = earlier.min(by: { $0.age < $1.age }) {
+        entry.standstill = Standstill(of: report, after: latest)
+      }
       guard let old else { return entry }
       return entry.replace(old) ? entry : nil
     }
@@ -107,6 +113,7 @@ package struct ReportTable: Sendable {
     var entry = ReportEntry(held.report, time: now - held.age, number: 0)
     (entry.isReloaded, entry.hidesFollower) = (true, held.hidesFollower)
     entry.report.download = nil
+    entry.standstill = held.standstill
     let key = ReportList.Key(MachineKey(held, in: keyspace))
     if lists[held.identity, default: ReportList()].entries.updateValue(entry, forKey: key) == nil {
       count += 1

@@ -50,10 +50,13 @@ package struct RolloutStatus: Hashable, Sendable {
   package struct Group: Hashable, Sendable {
     package let position: Position
     package let counts: Counts
+    /// Those of the silent machines that have ended at a signal.
+    package let ended: Int
 
-    package init(_ position: Position, _ counts: Counts) {
+    package init(_ position: Position, _ counts: Counts, ended: Int = 0) {
       self.position = position
       self.counts = counts
+      self.ended = ended
     }
   }
 
@@ -61,6 +64,8 @@ package struct RolloutStatus: Hashable, Sendable {
     package let held: HeldReport
     package let state: State
     package let position: Position
+    /// For how long the machine has been behind without progress. It is zero while a batch or `--spread` makes it wait.
+    package var standstill: Duration = .zero
 
     package init(_ held: HeldReport, _ state: State, _ position: Position) {
       self.held = held
@@ -133,6 +138,8 @@ package struct RolloutStatus: Hashable, Sendable {
   package var unhealthy: Int = 0
   /// The channels on which several connected machines take turns, and may run a service.
   package var pacedChannels: [String] = []
+  /// The standstill from which a machine is stalled. Whoever judges the status chooses it.
+  package var stallLimit: Duration = Standstill.defaultLimit
 
   package init() {}
 
@@ -149,6 +156,7 @@ package struct RolloutStatus: Hashable, Sendable {
     batches = rollouts.filter { query.channel == nil || query.channel == $0.channel.description }
       .map(BatchProgress.init)
     var counted: [Position: Counts] = [:]
+    var stopped: [Position: Int] = [:]
     var listed: [State: [Machine]] = [:]
     var warned: [MachineReport] = []
     var takingTurns: [String: Int] = [:]
@@ -163,7 +171,7 @@ package struct RolloutStatus: Hashable, Sendable {
       counts[machine.state] += 1
       counted[machine.position, default: Counts()][machine.state] += 1
       let isExpiring = held.isLiveFollower && held.report.certificate?.isNear == true
-      if held.report.hasEnded, held.isSilent { ended += 1 }
+      if held.report.hasEnded, held.isSilent { stopped[machine.position, default: 0] += 1 }
       if held.isNameShared { sharedNames += 1 }
       if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
       if held.isLiveFollower, held.report.turn != nil, held.report.mayHaveService {
@@ -184,7 +192,9 @@ package struct RolloutStatus: Hashable, Sendable {
     }
     fleetWarnings = MachineWarning.Kind.allCases.compactMap { FleetWarning($0, in: warned) }
     pacedChannels = Array(takingTurns.filter { $0.value > 1 }.keys.sorted().prefix(RolloutLimits.groups))
-    groups = counted.map(Group.init).sorted { $0.counts.total > $1.counts.total }
+    ended = stopped.values.reduce(0, +)
+    groups = counted.map { Group($0.key, $0.value, ended: stopped[$0.key] ?? 0) }
+      .sorted { $0.counts.total > $1.counts.total }
       .prefix(RolloutLimits.groups).sorted { $0.order < $1.order }
     for state in State.allCases where machines.count < query.limit {
       // A machine is large, so the sort moves only its index.

@@ -1,5 +1,11 @@
 /// The events that wait for a slow hook.
 package struct EventBacklog: Sendable {
+  /// Something whose latest event tells its present state.
+  private enum Subject: Hashable {
+    case verdict(KeyspaceName?)
+    case alarm(AlarmTopic)
+  }
+
   package static let capacity: Int = 256
 
   private var events: [FleetEvent] = []
@@ -8,14 +14,18 @@ package struct EventBacklog: Sendable {
 
   package var count: Int { events.count }
 
-  /// When it is full, the oldest event gives way. The latest verdict of a keyspace goes only if all others are such verdicts too.
+  /// When it is full, the oldest event gives way. The latest one of a verdict or an alarm goes only if all others are such too.
   /// - Returns: the event that was dropped.
   package mutating func add(_ event: FleetEvent) -> FleetEvent? {
     events.append(event)
     guard events.count > Self.capacity else { return nil }
-    var latest: [KeyspaceName: Int] = [:]
-    for (index, each) in events.enumerated() where each.isVerdict { latest[each.keyspace] = index }
-    return events.remove(at: events.indices.first { latest[events[$0].keyspace] != $0 } ?? 0)
+    var latest: [Subject: Int] = [:]
+    for (index, each) in events.enumerated() {
+      if each.isVerdict { latest[.verdict(each.keyspace)] = index }
+      if let raised = each.raised { latest[.alarm(raised.topic)] = index }
+    }
+    let kept = Set(latest.values)
+    return events.remove(at: events.indices.first { !kept.contains($0) } ?? 0)
   }
 
   package mutating func takeFirst() -> FleetEvent? { events.isEmpty ? nil : events.removeFirst() }

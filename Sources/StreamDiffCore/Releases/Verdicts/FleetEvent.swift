@@ -1,4 +1,4 @@
-/// Something that the leader logs in one line, and passes to the event hook.
+/// Something that a server passes to the event hook. The leader also logs all but the alarms.
 package struct FleetEvent: Hashable, Sendable {
   package enum Kind: String, CaseIterable, Sendable {
     case release, rollback
@@ -8,16 +8,19 @@ package struct FleetEvent: Hashable, Sendable {
     /// `stable` was removed, or the keyspace was dropped.
     case removal
     case attention, healthy
+    case alarm
+    case alarmEnded = "alarm_ended"
   }
 
   /// The most problems that `text` names.
   private static let namedProblems: Int = 3
 
   package let kind: Kind
-  package let keyspace: KeyspaceName
+  /// `nil` for an alarm that concerns no single keyspace.
+  package let keyspace: KeyspaceName?
   /// One printable sentence.
   package let text: String
-  /// When the leader has noticed it, in seconds since 1970.
+  /// When the server has noticed it, in seconds since 1970.
   package var time: UInt64 = 0
   /// Whether it reports a problem.
   package private(set) var isWarning: Bool = false
@@ -30,8 +33,11 @@ package struct FleetEvent: Hashable, Sendable {
   package private(set) var note: VersionNote?
   /// The first ones of a verdict.
   package private(set) var problems: [FleetProblem] = []
+  package private(set) var raised: RaisedAlarm?
+  /// The member that announces an alarm; `nil` for a single server.
+  package private(set) var node: NodeID?
 
-  private init(_ kind: Kind, in keyspace: KeyspaceName, _ text: String) {
+  private init(_ kind: Kind, in keyspace: KeyspaceName?, _ text: String) {
     self.kind = kind
     self.keyspace = keyspace
     self.text = printableLine(text)
@@ -49,6 +55,21 @@ package struct FleetEvent: Hashable, Sendable {
     self.init(.attention, in: keyspace, "\(keyspace) \(verb) attention: \(parts.joined(separator: "; "))")
     isWarning = true
     problems = Array(all.prefix(FleetVerdict.listedProblems))
+  }
+
+  /// - Parameter node: `nil` for a single server.
+  package init(_ announcement: AlarmAnnouncer.Announcement, on node: NodeID?) {
+    let alarm = announcement.raised.alarm
+    let keyspace = announcement.raised.keyspace.flatMap { KeyspaceName($0) }
+    let server = node.map { "node \($0.rawValue)" } ?? "the server"
+    if announcement.hasEnded {
+      self.init(.alarmEnded, in: keyspace, "\(server) has cleared an alarm: \(alarm.problem)")
+    } else {
+      self.init(.alarm, in: keyspace, "\(server) has raised an alarm: \(alarm.problem). \(alarm.remedy)")
+    }
+    isWarning = !announcement.hasEnded
+    raised = announcement.raised
+    self.node = node
   }
 
   /// - Parameter channel: `nil` if the whole keyspace was dropped.

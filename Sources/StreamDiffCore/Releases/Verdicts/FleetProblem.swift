@@ -4,7 +4,7 @@ package struct FleetProblem: Hashable, Sendable {
   package enum Kind: String, CaseIterable, Sendable {
     case removed, halted, failed, unhealthy, held
     case droppedVersion = "dropped_version"
-    case silent
+    case stalled, silent
     case mirrorLag = "mirror_lag"
     case incompleteList = "incomplete_list"
   }

@@ -101,7 +101,10 @@ extension RolloutStatus {
     case .silent: return .silent
     case .connected, .reconnecting, .stopped, .singlePull: break
     }
-    guard machine.hasFailed else { return isLeftOnDroppedVersion(machine) ? .droppedVersion : nil }
+    guard machine.hasFailed else {
+      if isLeftOnDroppedVersion(machine) { return .droppedVersion }
+      return machine.standstill >= stallLimit ? .stalled : nil
+    }
     if report.failure?.stage == .held { return .held }
     let isUnhealthy = report.isHealthy == false || report.failure?.stage == .health
     return isUnhealthy && !report.hasStopped ? .unhealthy : .failed
@@ -134,6 +137,11 @@ extension RolloutStatus.Machine {
     switch kind {
     case .silent: return "no report for \(readable(seconds: held.age.seconds.rounded()))"
     case .droppedVersion: return ""
+    case .stalled:
+      let restarts = held.standstill.restarts
+      let deaths = restarts > 1 ? ", and its process has died \(restarts) times" : ""
+      return
+        "no progress towards v\(position.target) for \(readable(seconds: standstill.seconds.rounded()))\(deaths)"
     case .unhealthy: return held.failingCheck?.text ?? report.failure?.message ?? ""
     default: return report.failure?.message ?? report.turn?.reason ?? ""
     }

@@ -162,6 +162,9 @@ final class RolloutSurvey: Sendable {
       var status: RolloutStatus = RolloutStatus(
         reports, versions: versions, query, rollouts: history?.rollouts ?? [],
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })
+      try status.measureStandstills(versions: versions, now: UnixTime.milliseconds / 1000) { channel in
+        try view.moves(of: channel, in: keyspace).reversed().map(VersionLog.Move.init)
+      }
       if let history, let newest = versions.first,
         !history.rollouts.contains(where: { $0.content.version == newest.number }),
         ChannelHints.lacksChannel(

@@ -29,13 +29,29 @@ package enum ProcFileSystem {
     return numbers
   }
 
+  /// - Parameter file: a path below `/proc`.
+  /// - Returns: nothing if the file cannot be read.
+  static func contents(of file: String) -> [UInt8] {
+    let descriptor = open("/proc/\(file)", O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { return [] }
+    defer { close(descriptor) }
+    return readToEnd(descriptor, limit: 64 << 10) ?? []
+  }
+
+  /// Reads a file whose lines have a name and a number, such as `vmstat` or `self/io`.
+  static func counters(in file: String) -> [String: UInt64] {
+    var counters: [String: UInt64] = [:]
+    for line in String(decoding: contents(of: file), as: UTF8.self).split(separator: "\n") {
+      let words = line.split { $0 == " " || $0 == ":" }
+      if words.count == 2 { counters[String(words[0])] = UInt64(words[1]) }
+    }
+    return counters
+  }
+
   /// - Parameter process: an id, or "self".
   /// - Returns: nothing if the file cannot be read.
   package static func statistics(of process: String) -> [Field: String] {
-    let descriptor = open("/proc/\(process)/stat", O_RDONLY | O_CLOEXEC)
-    guard descriptor >= 0 else { return [:] }
-    defer { close(descriptor) }
-    let line: [UInt8] = readToEnd(descriptor, limit: 2048) ?? []
+    let line: [UInt8] = contents(of: "\(process)/stat")
     // Field 2 is the command in parentheses, and can itself contain spaces and parentheses.
     guard let command = line.lastIndex(of: UInt8(ascii: ")")) else { return [:] }
     var statistics: [Field: String] = [:]
