@@ -146,6 +146,15 @@ extension RaftCore {
     return true
   }
 
+  /// A fenced replica gives up its leadership, so that even a sole voter adds nothing to its log.
+  package mutating func setFenced(_ fenced: Bool, now: Duration) {
+    guard fenced != isFenced, !hasFailed else { return }
+    isFenced = fenced
+    resign()
+    (campaign, succession, leader, leaderContact) = (nil, nil, .none, nil)
+    restartElectionTimer(now: now)
+  }
+
   mutating func restartElectionTimer(now: Duration) {
     let patience = yieldsLeadership ? timers.longestElection * 2 : .zero
     electionDeadline = canLead ? now + patience + timers.randomElection(&random) : nil

@@ -26,6 +26,9 @@ public protocol PeerLinks: Sendable {
 
   /// The newest kind of log entry that one member is known to read.
   func newestKind(of member: NodeID) -> UInt8
+
+  /// Whether another group has superseded this one.
+  var isFenced: Bool { get }
 }
 
 extension PeerLinks {
@@ -34,6 +37,8 @@ extension PeerLinks {
   public func newestKind(of member: NodeID) -> UInt8 { Command.newestKind }
 
   public var addressOverride: AddressOverride? { nil }
+
+  public var isFenced: Bool { false }
 
   /// A stored member list with the addresses to use for connections and redirects.
   package func readdressed(_ stored: GroupMembers) -> GroupMembers {

@@ -11,6 +11,7 @@ public import StreamDiffStorage
 ///     addresses    only there if the group has moved: the new addresses (AddressOverride.encode)
 ///     left         only there if the replica has given up groups (`LostGroup`): for each a line with its id, and a line
 ///                  "ID HOST:PORT" with the replica's address in it. The second line is optional
+///     succession   only there if the group was forced or superseded: `GroupSuccession.encode`, and the CRC32C of that u32 LE
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
 ///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
 ///                  only that it does. It becomes `withdrawn.last` afterwards
@@ -25,6 +26,7 @@ extension DataDirectory {
   private static let membersName = "members"
   private static let addressesName = "addresses"
   private static let leftName = "left"
+  private static let successionName = "succession"
   /// The maximum size of the reason, which came from another replica.
   private static let reasonBytes = 4096
 
@@ -91,8 +93,32 @@ extension DataDirectory {
     try fileSystem.replaceFile(path + "/" + addressesName, with: addresses.encode())
   }
 
+  /// What the replica knows of the groups that were forced from its own, or its own from them.
+  package static func succession(
+    in path: String, _ fileSystem: any FileSystem
+  ) throws(StorageError) -> GroupSuccession {
+    let file = path + "/" + successionName
+    guard let bytes = try fileSystem.readFile(file, limit: 1 << 20) else { return GroupSuccession() }
+    guard let content = ChecksumPlace.last.content(of: bytes),
+      let succession = GroupSuccession(decoding: Array(content))
+    else {
+      throw StorageError(
+        .damaged, path: file,
+        "cannot tell whether this member is fenced: copy the file from another member, or remove it, and the member asks the others"
+      )
+    }
+    return succession
+  }
+
+  package static func save(
+    _ succession: GroupSuccession, in path: String, _ fileSystem: any FileSystem
+  ) throws(StorageError) {
+    try fileSystem.replaceFile(
+      path + "/" + successionName, with: ChecksumPlace.last.adding(to: succession.encode()))
+  }
+
   /// The groups that the replica has given up.
-  func leftGroups(_ fileSystem: any FileSystem) throws(StorageError) -> [GroupID] {
+  package func leftGroups(_ fileSystem: any FileSystem) throws(StorageError) -> [GroupID] {
     try Self.leftLines(in: path, fileSystem).compactMap { GroupID($0) }
   }
 
@@ -133,13 +159,14 @@ extension DataDirectory {
     }
   }
 
-  /// Checks the files `mode`, `layout`, `history-layout`, `identity` and `incomplete`.
+  /// Checks the files `mode`, `layout`, `history-layout`, `identity`, `addresses`, `succession` and `incomplete`.
   /// - Throws: `.damaged`, naming the file, also for a directory that lacks what it has promised.
   public func checkIdentity(_ fileSystem: any FileSystem) throws(StorageError) {
     _ = try isGroups(fileSystem)
     _ = try Self.missingLayouts(in: path, fileSystem)
     _ = try knownID(fileSystem)
     _ = try addressOverride(fileSystem)
+    _ = try Self.succession(in: path, fileSystem)
     guard let reason = try missingPromise(fileSystem) else { return }
     throw StorageError(.damaged, path: path + "/" + Self.incompleteName, reason)
   }

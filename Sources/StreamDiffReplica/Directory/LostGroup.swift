@@ -2,19 +2,20 @@ package import StreamDiffCore
 package import StreamDiffStorage
 
 /// The way out for who has lost the majority of a group for good: one survivor becomes a group of its own, with another id, so that the
-/// former members and it refuse each other.
+/// former members and it refuse each other. `ForcePlan` decides whether it also fences them.
 package enum LostGroup {
   /// Makes the replica of a stopped directory a group of one. It keeps its whole log, and all of that counts as committed: which part
   /// was is unknown without the others.
   /// - Parameters:
   ///   - group: the group that is given up.
   ///   - address: where others find the replica from now on; `nil` keeps the stored address.
+  ///   - plan: gives the new group its place among the successors. If it names a successor, the replica gives that one up too.
   ///   - draw: draws the new id.
   /// - Returns: the new group; `nil`, and nothing has changed, if the replica has left `group` before.
   /// - Throws: `.foreign` for a directory that was never in `group`, and for a replica that cannot go on alone.
   package static func leave(
     _ group: GroupID, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
-    address: String? = nil,
+    address: String? = nil, plan: ForcePlan? = nil,
     drawing draw: () -> GroupID
   ) throws(StorageError) -> GroupMembers? {
     let (fileSystem, segmentBytes) = (configuration.fileSystem, configuration.limits.segmentBytes)
@@ -60,6 +61,16 @@ package enum LostGroup {
     // First, so that a repetition after a crash is recognized.
     try directory.noteLeft(membership, fileSystem)
     let next = GroupMembers(group: draw(), version: current.version + 1, members: [member])
+    if let plan {
+      if plan.named != group {
+        try directory.noteLeft(FormerMembership(group: plan.named, address: membership.address), fileSystem)
+      }
+      var random = SplitMix64(seed: next.group.low)
+      let succession = plan.succession(
+        forming: next, after: EntryID(log.lastIndex, term: log.lastTerm),
+        start: (log.lastIndex + 1).afterGap(using: &random))
+      try DataDirectory.save(succession, in: directory.path, fileSystem)
+    }
     let last = EntryID(log.lastIndex + 1, term: max(log.hardState.term, log.lastTerm).next)
     try log.save(HardState(term: last.term, vote: member.node, commit: last.index))
     try log.append([LogEntry(index: last.index, term: last.term, payload: Command.members(next).encode())])

@@ -125,7 +125,8 @@ final class Node {
       }
       // What has arrived comes before timers that are due: after a pause, a heartbeat that waits shows that no election is
       // needed.
-      if members != nil {
+      if let links = members?.links {
+        raft.setFenced(links.isFenced, now: now)
         for member in events.delivered { raft.delivered(to: member, now: now) }
         members?.send(events.entries, &raft, status, now)
         for estimation in events.estimations {

@@ -115,7 +115,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       id: id, members: history, timers: configuration.timers,
       hardState: log.hardState,
       lastEntry: EntryID(log.lastIndex, term: log.lastTerm), applied: applied, random: configuration.seed,
-      now: now, termOpening: configuration.termOpening(on: store))
+      now: now, termOpening: configuration.termOpening(on: store), isFenced: links?.isFenced ?? false)
     let status = ReplicaStatus(
       raft: raft.status, lastTerm: log.lastTerm, members: members, links: links, applied: applied,
       keptLogBytes: limits.keptLogBytes, state: log.state,
@@ -296,6 +296,11 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package func reconnected(to member: NodeID, _ result: Reconnection) {
     inbox.reconnected(to: member, result)
   }
+
+  package var isFenced: Bool { links?.isFenced ?? false }
+
+  /// Has the node notice that `isFenced` has changed.
+  package func wake() { inbox.wake() }
 
   /// Takes what another member has found.
   package func receive(_ report: RootReport, from member: NodeID) { rootNews.found(report, by: member) }

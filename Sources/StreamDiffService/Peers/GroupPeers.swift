@@ -35,6 +35,7 @@ final class GroupPeers: Sendable {
   /// How many different refusals are logged.
   private static let loggedTexts = 1000
 
+  let fence: GroupFence
   private let state: Mutex<State>
   /// The members once they are known, or why this replica cannot belong to them.
   private let formed = AsyncCondition<Result<Formed, PeerRefusal>?>(nil)
@@ -44,7 +45,8 @@ final class GroupPeers: Sendable {
 
   /// - Parameter hello: without a group in a new directory, which will form one.
   /// - Parameter joins: whether `--join` was given.
-  init(_ hello: PeerHello, joins: Bool = false, logger: Logger) {
+  init(_ hello: PeerHello, joins: Bool = false, fence: GroupFence, logger: Logger) {
+    self.fence = fence
     let formation = hello.group == nil ? GroupFormation(hello, waitsIfGroupExists: joins) : nil
     state = Mutex(State(hello: hello, formation: formation, roster: PeerRoster(hello)))
     self.logger = logger
@@ -136,6 +138,7 @@ final class GroupPeers: Sendable {
     }
     handlers.refusedRelease = { if self.isFirst($0) { self.logger.error("\($0)") } }
     handlers.refusedByStranger = { self.log($0, by: $1) }
+    handlers.isFenced = { [fence] in fence.isFenced }
     if Tracer.shared != nil { handlers.traces = { self.replica?.traces?.traces(of: $0) ?? [] } }
     return handlers
   }
@@ -169,7 +172,20 @@ final class GroupPeers: Sendable {
     return replica?.promise ?? before
   }
 
+  /// Ends the replica, because another member has a newer list without it.
+  func stopAsRemoved() {
+    let removal: PeerRefusal? = state.withLock { state in
+      guard state.fatal == nil, let group = state.hello.group?.group else { return nil }
+      state.fatal = .removal(of: state.hello, from: group)
+      return state.fatal
+    }
+    if let removal { replica?.fail(removal) }
+  }
+
   private func admit(_ hello: PeerHello) throws(PeerRefusal) -> Bool {
+    if let successor = fence.successor {
+      throw PeerRefusal(.foreign, "it is fenced, because \(successor.location) has superseded this group")
+    }
     var random = SystemRandomNumberGenerator()
     do throws(PeerRefusal) {
       let step: GroupFormation.Step? = try state.withLock { state throws(PeerRefusal) in

@@ -4,6 +4,7 @@ import NIOPosix
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffTransport
 
 /// What makes a replica a member of a group: its directory, what it knows of the others, and connections with them.
 struct Membership: Sendable {
@@ -15,6 +16,7 @@ struct Membership: Sendable {
   /// The instant from which the replica and its connections count time.
   private let start: ContinuousClock.Instant
   private let addresses: MemberAddresses
+  private let fenceMonitor: FenceMonitor
   /// Whether `--force-new-group` took effect at this start.
   private var isForced = false
 
@@ -24,20 +26,32 @@ struct Membership: Sendable {
   ) {
     var hello = hello
     hello.zone = configuration.zone
-    peers = GroupPeers(hello, joins: configuration.joins, logger: logger)
+    peers = GroupPeers(hello, joins: configuration.joins, fence: GroupFence(start: start), logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
     addresses = MemberAddresses(peers: peers, network: network, configuration: configuration, logger: logger)
     zones = ZoneMonitor(zone: configuration.zone, peers: peers, network: network, logger: logger)
+    fenceMonitor = FenceMonitor(
+      of: hello.directory, peers: peers, network: network, configuration: configuration, logger: logger)
     self.configuration = configuration
     self.start = start
     self.logger = logger
   }
 
+  var fence: GroupFence { peers.fence }
+
+  /// The calls of other replicas that need no open replica here.
+  var router: RPCRouter {
+    var router = network.router
+    router.merge(fenceMonitor.router)
+    return router
+  }
+
   /// Opens a directory as what it is. Blocks.
+  /// - Parameter plan: what `ForceCheck` has decided.
   /// - Returns: no replica while a new group has to form, and no membership for a group of one.
   /// - Throws: `StorageError`, or `GroupStart.Refusal` if flags and directory do not agree.
   static func open(
-    _ configuration: ReplicaConfiguration, dialer: Dialer, logger: Logger
+    _ configuration: ReplicaConfiguration, plan: ForcePlan? = nil, dialer: Dialer, logger: Logger
   ) throws -> (Replica?, Membership?) {
     let (files, start) = (configuration.fileSystem, ContinuousClock.now)
     let directory = try DataDirectory(configuration.directory, fileSystem: files)
@@ -46,21 +60,31 @@ struct Membership: Sendable {
     }
     var random = SystemRandomNumberGenerator()
     var isForced = false
-    if let lost = configuration.lostGroup,
+    if let lost = plan?.former ?? configuration.lostGroup,
       let group = try LostGroup.leave(
-        lost, directory, configuration, address: configuration.canonicalAddress,
+        lost, directory, configuration, address: configuration.canonicalAddress, plan: plan,
         drawing: { GroupID(using: &random) })
     {
       isForced = true
-      logger.critical(
-        "this replica has given up group \(lost) and is group \(group.group) alone; it and the former members refuse each other"
-      )
+      let effect =
+        plan?.separation == nil
+        ? "it stops the former group on contact: members that reach it are fenced"
+        : "it and the former members refuse each other"
+      logger.critical("this replica has given up group \(lost) and is group \(group.group) alone; \(effect)")
+      if let reason = plan?.separation {
+        let advice = "Unless that is lost, let no address in the tokens lead to this host"
+        logger.warning(
+          "\(reason): the new group is a separate one, and does not stop the former group. \(advice)")
+      }
     }
+    var succession = try DataDirectory.succession(in: directory.path, files)
     if configuration.lostGroup != nil {
       do {
-        if let index = try IndexSkip.run(
-          in: directory, configuration, drawing: { $0.afterGap(using: &random) })
-        {
+        let forcings = succession.records.compactMap(\.forcing)
+        let index = try IndexSkip.run(in: directory, configuration) { last in
+          forcings.last { $0.last.index + 1 == last }?.start ?? last.afterGap(using: &random)
+        }
+        if let index {
           logger.notice("the new group's log continues after index \(index.rawValue)")
         }
       } catch {
@@ -92,6 +116,13 @@ struct Membership: Sendable {
       }
     }
     let newAddresses = try MemberAddresses.load(from: directory, configuration)
+    // A clone must not call the addresses of its original's family.
+    if !isForced, !succession.records.isEmpty, let noted = try directory.notedMembers(files),
+      newAddresses?.replaces(noted) == true
+    {
+      succession = succession.withoutAddresses
+      try DataDirectory.save(succession, in: directory.path, files)
+    }
     var membership: Membership?
     let replica = try Replica(opening: configuration, locked: directory, logger: logger, start: start) {
       (node, group) in
@@ -103,6 +134,7 @@ struct Membership: Sendable {
         hello, configuration, start: start, dialer: dialer, logger: logger)
       membership?.isForced = isForced
       membership?.network.addressOverride = newAddresses
+      membership?.fenceMonitor.begin(in: group, saved: succession, isForced: isForced)
       return membership?.network
     }
     membership?.peers.serve(replica)
@@ -118,6 +150,7 @@ struct Membership: Sendable {
     addresses.warnOfMismatches(with: current, port: listener.port)
     addresses.start()
     zones.start()
+    fenceMonitor.start()
   }
 
   /// The replicas that a new directory calls. One that `--peers` does not list calls none: its hello would hold up the formation.
@@ -156,6 +189,7 @@ struct Membership: Sendable {
         network
       }
     }
+    fenceMonitor.begin(in: members)
     peers.join(members)
     peers.serve(replica)
     if members.version > 0 { network.setPeers(members.addresses) }
@@ -243,6 +277,7 @@ struct Membership: Sendable {
 
   /// Ends all connections.
   func leave() async {
+    await fenceMonitor.stop()
     await zones.stop()
     await addresses.stop()
     await network.stop()

@@ -24,6 +24,7 @@ extension PeerNetwork {
 
   /// Connects, and returns or throws when the connection is over.
   func connect(to peer: PeerAddress, _ lane: PeerLane) async throws {
+    guard !handlers.isFenced() else { throw GRPCStatus(.unavailable, "this replica is fenced") }
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }

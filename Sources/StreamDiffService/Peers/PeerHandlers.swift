@@ -36,6 +36,8 @@ public struct PeerHandlers: Sendable {
   var placing: @Sendable (Append) -> (@Sendable () async -> Append)? = { _ in nil }
   /// The current entries of a keyspace, from which patches are rebuilt; `nil` if there are none. It may block.
   var storedEntries: @Sendable (KeyspaceName) throws -> StoredEntries? = { _ in nil }
+  /// Whether another group has superseded this one. The replica then connects with no member.
+  var isFenced: @Sendable () -> Bool = { false }
   /// Reports a caller's hello before this replica answers with its own.
   var willAnswer: @Sendable (PeerHello) -> Void = { _ in }
   /// Reports that this replica has refused another one for its release, at each of its attempts to connect.

@@ -7,11 +7,13 @@ import Synchronization
 /// Keeps `grpc.health.v1.Health` up to date for the life of a server, and logs why it changes.
 ///
 /// The empty service name is liveness: SERVING until the server fails or stops. Named services are readiness: they also need
-/// a quorum, a usable state and a disk that responds.
+/// a quorum, a usable state, a disk that responds, and a group that is not superseded.
 final class HealthMonitor: Sendable {
   private struct State {
     /// `nil` while the group forms, and while a repair reopens the replica.
     var replica: Replica?
+    /// `nil` for a single server.
+    var fence: GroupFence?
     var services: Set<String>
     var quorum: QuorumWatch
     var groupLog: GroupLog
@@ -51,9 +53,10 @@ final class HealthMonitor: Sendable {
 
   /// Reports on this replica from now on.
   /// - Parameter services: the names of the services that run on it.
-  func follow(_ replica: Replica?, services: [String]) {
+  func follow(_ replica: Replica?, fence: GroupFence? = nil, services: [String]) {
     state.withLock { state in
       guard !state.isStopped else { return }
+      state.fence = fence
       state.replica = replica
       // A closed replica hears no heartbeats. That is not a loss of the quorum.
       if replica == nil, state.quorum.hasQuorum { state.quorum = QuorumWatch(timers: timers) }
@@ -102,6 +105,7 @@ final class HealthMonitor: Sendable {
     guard !state.isStalled, !replica.health.hasFailed else { return false }
     // A single server is its own quorum, and still serves reads after its writes have ended.
     guard replica.members != nil else { return true }
+    guard !replica.isFenced else { return false }
     state.groupLog.observe(replica)
     let raft = replica.raft
     let now = replica.now
@@ -113,6 +117,6 @@ final class HealthMonitor: Sendable {
     case .regained: logger.notice("regained the quorum in term \(raft.term.rawValue)")
     case nil: break
     }
-    return state.quorum.hasQuorum && replica.health.problem == nil
+    return state.quorum.hasQuorum && replica.health.problem == nil && state.fence?.isOpen != false
   }
 }

@@ -1,8 +1,11 @@
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffSync
 import StreamDiffTransport
 
 extension ServerConfiguration {
+  var listener: ServerAddress { ServerAddress(host: host, port: port) }
+
   /// Opening the directory may raise its format, force a new group or store addresses. A busy port must be found before.
   func checkAddresses(_ monitoring: ServerMonitoring) throws {
     do {

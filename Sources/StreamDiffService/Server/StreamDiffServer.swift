@@ -121,6 +121,7 @@ public final class StreamDiffServer: Sendable {
       try TraceDirectory(path, logger: logger)
     }
     let snapshots = SnapshotKeeper(directory: configuration.replica.directory, logger: logger)
+    let plan = try await ForceCheck.plan(configuration.replica, listener: configuration.listener, dialer)
     let (tuning, replica, membership) = try await NIOThreadPool.singleton.runIfActive {
       // First, so that a mistake in the file is found before anything is opened.
       try configuration.readStoreCredentials()
@@ -135,7 +136,7 @@ public final class StreamDiffServer: Sendable {
       settings.patchDiskBytes = configuration.patchDiskBytes
       settings.recordsEpochs = true
       settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2, diskFloor: $3) }
-      let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)
+      let (replica, membership) = try Membership.open(settings, plan: plan, dialer: dialer, logger: logger)
       snapshots.load()
       return (tuning, replica, membership)
     }
@@ -187,9 +188,7 @@ public final class StreamDiffServer: Sendable {
     let metrics = ServerMetrics(
       service: supervisor.counters, replica: monitoring.counters, snapshots: snapshots, governor: governor,
       tuning: tuning, tls: tls, version: configuration.version)
-    statusSources.add { [supervisor] report, replica in
-      if let replica { supervisor.membership?.zones.report(on: replica, to: &report) }
-    }
+    statusSources.add { [supervisor] in supervisor.membership?.report(on: $1, to: &$0) }
     statusSources.add { report, replica in
       report.add(.gauge("watchers", "Open watches."), replica?.watches.count ?? 0)
     }
@@ -259,6 +258,7 @@ public final class StreamDiffServer: Sendable {
     let zones = supervisor.membership?.zones
     zones?.share(backups.repositories)
     forwarding.follow(replica)
+    supervisor.membership?.fence.endCalls(of: listening.withLock { $0 })
     bulk.pressure.set { replication?.pressure ?? .low }
     replication?.onAdvice.set { [board = tuning.advice] in board.note($0, peer: $1, isSending: true) }
     tuning.follow { [weak replica, unowned tuning, clients = bulk.clients] settings in
@@ -336,7 +336,7 @@ public final class StreamDiffServer: Sendable {
   private func router(for replica: Replica?) -> RPCRouter {
     let membership = supervisor.membership
     var router = replica.map { services(on: $0) } ?? RPCRouter()
-    if let membership { router.merge(membership.network.router) }
+    if let membership { router.merge(membership.router) }
     if let replica, membership == nil {
       router.merge(LoneServer(replica, logger: logger) { [weak self] in self?.supervisor.fail($0) }.router)
     }
@@ -355,7 +355,10 @@ public final class StreamDiffServer: Sendable {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
       }
     }
-    if let replica, tls != nil { router.addresses = AddressPublisher.source(for: replica, pool: pool) }
+    if let replica {
+      router.addresses = AddressPublisher.source(
+        for: replica, membership?.fence, hasTLS: tls != nil, pool: pool)
+    }
     return bulk.wrap(router)
   }
 
@@ -434,8 +437,8 @@ public final class StreamDiffServer: Sendable {
     router.merge(TuningService(tuning: tuning, pool: pool, node: replica.raft.id).router)
     router = RelayInterceptor(replica: replica, forwarding: forwarding, snapshots: snapshots.catalog).wrap(
       router)
-    router = router.guarded { replica.refusal(ofCallWith: $0) }
-    health.follow(replica, services: router.services)
+    router = router.guarded(for: replica, fence: supervisor.membership?.fence)
+    health.follow(replica, fence: supervisor.membership?.fence, services: router.services)
     router.merge(health.router)
     router.merge(ReflectionService(methods: router.paths).router)
     return router

@@ -94,6 +94,8 @@ extension ServerStatus {
     report.version = version
     report.alarms = alarms
     report.tokenDigest = counters.first { $0.name == "tokens_digest" }?.value
+    report.isFenced = counters.contains { $0.name == "fenced" && $0.value == 1 }
+    report.generation = counters.first { $0.name == "group_generation" }?.value ?? 0
     report.members = members.map {
       GroupHealth.Member(
         node: NodeID($0.nodeID), address: $0.address, votes: $0.role != "learner",

@@ -1,19 +1,25 @@
+import NIOCore
+import StreamDiffCore
 package import StreamDiffWire
 
-/// Tells clients where else they can reach the server's group, in the first metadata of each response. `group.proto` specifies
-/// the field. Both functions run on event loops.
+/// Tells clients which group the server belongs to, and where else they can reach it, in the first metadata of each response.
+/// `group.proto` specifies the fields. All functions run on event loops.
 package struct AddressSource: Sendable {
   package static let field: String = "streamdiff-addresses"
   package static let request: HeaderField = HeaderField(field, "yes")
 
-  /// Refuses a call that is meant for another group.
+  /// Refuses a call that is meant for another group, or for a successor.
   let refusal: @Sendable (GRPCRequestHead) -> RPCError?
   /// Returns `nil` while the server's list may be out of date.
   let list: @Sendable () -> String?
+  /// Returns `GroupStanding.text`; `nil` for a single server.
+  let standing: @Sendable () -> String?
 
   package init(
-    refusal: @escaping @Sendable (GRPCRequestHead) -> RPCError?, list: @escaping @Sendable () -> String?
+    refusal: @escaping @Sendable (GRPCRequestHead) -> RPCError?, list: @escaping @Sendable () -> String?,
+    standing: @escaping @Sendable () -> String?
   ) {
+    self.standing = standing
     self.refusal = refusal
     self.list = list
   }
@@ -22,15 +28,38 @@ package struct AddressSource: Sendable {
 extension ServerConnection {
   /// Comes before the check of roles. A client would take a denial by another group for the answer of its own.
   func refusalOfGroup(in head: GRPCRequestHead) -> RPCError? {
-    guard head.metadata[AddressSource.field] != nil, caller.identity != nil else { return nil }
+    guard caller.identity != nil || shared.access == nil else { return nil }
     return shared.router.addresses?.refusal(head)
+  }
+
+  /// Adds the group's standing to the head of a response or a refusal, if the caller has asked for it.
+  func addingStanding(to head: [HeaderField], for request: GRPCRequestHead) -> [HeaderField] {
+    guard request.metadata[GroupStanding.field] != nil, let standing = shared.router.addresses?.standing()
+    else {
+      return head
+    }
+    return head + [HeaderField(GroupStanding.field, standing)]
   }
 
   /// Adds the group's addresses to the head of a response, if the caller has asked for them and may make the call.
   func addingAddresses(to head: [HeaderField], of call: ServerCall) -> [HeaderField] {
+    let head = addingStanding(to: head, for: call.head)
     guard call.head.metadata[AddressSource.field] != nil, call.admission.pending == nil,
       let list = shared.router.addresses?.list()
     else { return head }
     return head + [HeaderField(AddressSource.field, list)]
+  }
+}
+
+extension RPCServer {
+  /// Ends the open calls of all methods but some. Their connections stay open.
+  package func endCalls(with error: RPCError, except isExempt: @escaping @Sendable (_ path: String) -> Bool) {
+    for connection in shared.connections {
+      shared.queue(for: connection.eventLoop).post {
+        for call in connection.value.calls.values where !isExempt(call.head.path) {
+          connection.value.end(call, error.status, error.trailers)
+        }
+      }
+    }
   }
 }

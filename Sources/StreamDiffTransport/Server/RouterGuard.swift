@@ -17,7 +17,7 @@ extension RPCRouter {
 
   /// Returns the same methods, each of which passes its calls and its handler to one of these functions.
   package func intercepted(
-    unary: @escaping @Sendable (UnaryCall, _ path: String, UnaryBody) -> Void,
+    unary: @escaping @Sendable (UnaryCall, _ path: String, @escaping UnaryBody) -> Void,
     stream: @escaping @Sendable (ServerStream, StreamBody) async throws -> Void
   ) -> RPCRouter {
     var router = RPCRouter()

@@ -21,7 +21,10 @@ extension ServerConnection {
     }
     if let refusal = refusalOfGroup(in: head) {
       shared.counters.callEnded(refusal.status.code)
-      submit(GRPCResponse.trailersOnly(refusal.status, refusal.trailers), on: stream, endStream: true)
+      var fields = GRPCResponse.trailersOnly(refusal.status, refusal.trailers)
+      // Another group may be a drill's copy, from which the client must learn nothing.
+      if refusal.status.reason == .superseded { fields = addingStanding(to: fields, for: head) }
+      submit(fields, on: stream, endStream: true)
       return
     }
     var admission = AccessControl.Admission(caller: caller)

@@ -30,6 +30,10 @@ package struct GroupHealth: Sendable {
     package var alarms: [Alarm] = []
     /// `nil` without TLS.
     package var tokenDigest: UInt64?
+    /// Whether a forced group has superseded the server's.
+    package var isFenced: Bool = false
+    /// Above 0 for a forced group; a successor's is higher.
+    package var generation: UInt64 = 0
 
     package init(node: NodeID) { self.node = node }
 
@@ -100,14 +104,23 @@ package struct GroupHealth: Sendable {
         }
       return Row(member: member, report: nil, failure: failure, isNotServing: isNotServing)
     }
-    judgeContact()
-    collectAlarms()
-    compareTokens()
-    for stranger in all where !belongs(stranger) {
-      add(
-        Alarm(
-          .warning, "the server at \(stranger.address) is not in the group of \(first.address)",
-          remedy: "Name the members of one group in `--server`, and check their addresses."))
+    let strangers = all.filter { !belongs($0) }
+    let survivor = strangers.first { stranger in
+      let isListed = reference.members.contains { $0.address == stranger.address }
+      return isListed && stranger.report.generation > reference.generation && !stranger.report.isFenced
+    }
+    if reports.contains(where: \.isFenced) {
+      // Advice about quorums and lost members would keep a superseded group alive.
+      for report in reports where report.isFenced {
+        for alarm in report.alarms { add(alarm, about: report.node, by: report.node) }
+      }
+    } else if let survivor {
+      add(.unheardSuccessor(survivor.report.group, at: survivor.address))
+    } else {
+      judgeContact()
+      collectAlarms()
+      compareTokens()
+      for stranger in strangers { add(stranger.report, at: stranger.address, outsideGroupOf: first.address) }
     }
     if leader == nil, findings.isEmpty {
       add(Alarm(.critical, "no member leads the group", remedy: Alarm.quorumRemedy))
@@ -125,6 +138,14 @@ package struct GroupHealth: Sendable {
       return rows.count == 1 ? "the server is healthy" : "all \(rows.count) members are healthy"
     }
     return worst.alarm.problem + (findings.count > 1 ? " (and \(findings.count - 1) more)" : "")
+  }
+
+  private mutating func add(_ stranger: Report, at address: String, outsideGroupOf first: String) {
+    let remedy =
+      stranger.isFenced
+      ? "It is fenced. Remove it from `--server`, or start it with an empty data directory, and add it again."
+      : "Name the members of one group in `--server`, and check their addresses."
+    add(Alarm(.warning, "the server at \(address) is not in the group of \(first)", remedy: remedy))
   }
 
   /// Tells members that the group has lost from those that only this client cannot reach.
@@ -214,6 +235,15 @@ package struct GroupHealth: Sendable {
     }
     guard let row = rows.firstIndex(where: { $0.member.node == subject }) else { return }
     if alarm.level.severity > rows[row].level.severity { rows[row].level = alarm.level }
+  }
+}
+
+extension Alarm {
+  fileprivate static func unheardSuccessor(_ group: String, at address: String) -> Alarm {
+    Alarm(
+      .critical, "the member at \(address) has been forced into group \(group), and this group is not fenced",
+      remedy: "Stop this group's members, or let them reach that address. Do not remove the forced member: "
+        + "that would fence the new group instead.")
   }
 }
 

@@ -8,7 +8,9 @@ extension PeerHello {
     if let group {
       guard group.group != theirs.group else { return nil }
       return PeerRefusal(
-        .foreign, "\(sender), and not to group \(group.group): correct its --peers, or its --data-dir")
+        .foreign,
+        "\(sender), and not to group \(group.group): unless one was forced from the other, correct its --peers, or its --data-dir"
+      )
     }
     // A new group may form at an address that an older group still calls. If --peers names the caller instead, this replica is
     // a member that has lost its directory, and `GroupFormation` stops it.

@@ -22,15 +22,20 @@ extension GroupSuccession {
 
   /// What clients are told and remember, in hexadecimal. It has no addresses, and no members where those would exceed the limit.
   package var text: String {
-    var short = records
-    for index in short.indices {
-      short[index].members = short[index].members.map { Member(mark: $0.mark, address: "") }
-    }
+    var short = withoutAddresses.records
     for index in short.indices where 2 * Self(records: short).encode().count > Self.maximumTextBytes {
       short[index].version = 0
       short[index].members = []
     }
     return hexadecimal(Self(records: short).encode())
+  }
+
+  package var withoutAddresses: GroupSuccession {
+    var short = records
+    for index in short.indices {
+      short[index].members = short[index].members.map { Member(mark: $0.mark, address: "") }
+    }
+    return GroupSuccession(records: short)
   }
 
   package init?(text: some StringProtocol) {

@@ -20,10 +20,7 @@ extension GroupMembers {
     }
     if let other = replica.group {
       guard other.version <= version else { return false }
-      throw PeerRefusal(
-        .removed,
-        "node \(node) (directory \(directory)) was removed from group \(group): to take it in again, start it with an empty "
-          + "directory and --join, and add it")
+      throw PeerRefusal.removal(of: replica, from: group)
     }
     if let member = self[replica.node] {
       throw PeerRefusal(
@@ -37,5 +34,14 @@ extension GroupMembers {
       "group \(group) consists of nodes \(nodes), and not of node \(node) (new directory \(directory)): "
         + "--peers forms a group once. To join it, start the replica with --join, and add it by `streamdiff member add`"
     )
+  }
+}
+
+extension PeerRefusal {
+  package static func removal(of replica: PeerHello, from group: GroupID) -> PeerRefusal {
+    PeerRefusal(
+      .removed,
+      "node \(replica.node.rawValue) (directory \(replica.directory)) was removed from group \(group): to take it in again, "
+        + "start it with an empty directory and --join, and add it")
   }
 }

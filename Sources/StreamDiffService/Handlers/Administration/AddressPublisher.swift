@@ -28,11 +28,21 @@ final class AddressPublisher: Sendable {
     self.pool = pool
   }
 
-  static func source(for replica: Replica, pool: ReadPool) -> AddressSource {
-    let publisher = AddressPublisher(replica: replica, pool: pool)
-    publisher.load()
+  /// - Parameters:
+  ///   - fence: `nil` for a single server.
+  ///   - hasTLS: only a server with certificates lists addresses.
+  static func source(for replica: Replica, _ fence: GroupFence?, hasTLS: Bool, pool: ReadPool)
+    -> AddressSource?
+  {
+    guard hasTLS || fence != nil else { return nil }
+    let publisher = hasTLS ? AddressPublisher(replica: replica, pool: pool) : nil
+    publisher?.load()
     return AddressSource(
-      refusal: { replica.refusal(ofCallWith: $0.metadata, to: $0.authority) }, list: { publisher.list() })
+      refusal: { head in
+        if let refusal = fence?.refusal(of: head) { return refusal }
+        guard hasTLS, head.metadata[AddressSource.field] != nil else { return nil }
+        return replica.refusal(ofCallWith: head.metadata, to: head.authority, fence: fence)
+      }, list: { publisher?.list() }, standing: { fence?.standingText })
   }
 
   private func list() -> String? {

@@ -26,7 +26,7 @@ final class LeaderForwarding: Sendable {
   /// The request's fields that describe one hop.
   private static let hopFields: Set<String> = [
     Redirect.request.name, Redirect.relayField, Redirect.groupField, Caller.header, "traceparent",
-    "tracestate", AddressSource.field, Redirect.avoidedGroupField,
+    "tracestate", AddressSource.field, Redirect.avoidedGroupField, GroupStanding.field,
   ]
   /// The longest time that a unary call holds its place, also if its client has gone. A relayed call may set a later deadline.
   private static let maximumTime = Duration.seconds(120)
@@ -260,14 +260,16 @@ extension Replica {
 
   /// Refuses a call that another group redirected or forwarded to this address.
   /// - Parameter authority: the address that the caller has dialed; `nil` once `AddressSource` has checked it.
-  func refusal(ofCallWith metadata: Metadata, to authority: String? = nil) -> RPCError? {
+  func refusal(ofCallWith metadata: Metadata, to authority: String? = nil, fence: GroupFence?) -> RPCError? {
     guard let wanted = metadata[Redirect.groupField] else { return nil }
     let own = members.map { "\($0.group)" }
     guard wanted != own, !continuesSingleServer(wanted) else { return nil }
     // Members never ask for addresses, so those of a lost group stay shut out.
-    let isFromClient = metadata[AddressSource.field] != nil
+    let isFromClient = metadata[AddressSource.field] != nil || metadata[GroupStanding.field] != nil
     let isAvoided = metadata[Redirect.avoidedGroupField] == own
-    if isFromClient, !isAvoided, continuesLostGroup(wanted, at: authority) { return nil }
+    let continues =
+      continuesLostGroup(wanted, at: authority) || fence?.supersedes(wanted, at: authority) == true
+    if isFromClient, !isAvoided, continues { return nil }
     let message =
       "the call is for group \(printable(wanted.utf8.prefix(64))), but this address belongs to "
       + "\(own.map { "group \($0)" } ?? "a single server"): check the addresses in `streamdiff member list`"
