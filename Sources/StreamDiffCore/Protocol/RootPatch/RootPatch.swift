@@ -55,17 +55,23 @@ package struct RootPatch: Sendable {
 
   /// Whether the encoded patch still has its checksum. Blocks if it is in a file.
   package func isIntact() throws -> Bool {
+    guard file != nil else { return CRC32C(bytes) == checksum }
     var found = CRC32C.empty
     try forEachPart { found = found.extended(over: $0) }
     return found == checksum
   }
 }
 
-/// Holds a large patch. Its owner may remove it at any time to free disk space, and reads then fail.
+/// Holds a large patch. Its owner may remove it at any time to free disk space, and reads then fail. A read that finds damage
+/// discards the file.
 package protocol RootPatchFile: Sendable {
   var exists: Bool { get }
   func read(_ range: Range<Int>) throws -> [UInt8]
+  /// Reads without protecting the file from eviction.
+  func inspect(_ range: Range<Int>) throws -> [UInt8]
   func remove()
+  /// Removes the file because it is damaged, and tells its owner.
+  func discard(because symptom: String)
 }
 
 /// A patch is damaged, exceeds a limit, or does not fit the base.

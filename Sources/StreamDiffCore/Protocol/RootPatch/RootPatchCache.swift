@@ -52,6 +52,19 @@ package struct RootPatchCache: Sendable {
   /// Whether the cache has this patch, or knows that it does not pay.
   package func knows(_ key: Key) -> Bool { entries[key]?.isGone == false }
 
+  /// All patches, in no order.
+  package var patches: [RootPatch] { entries.values.compactMap(\.patch) }
+
+  /// Removes the entries that hold this encoding.
+  /// - Returns: whether there was one.
+  package mutating func discard(_ patch: RootPatch) -> Bool {
+    let holders = entries.filter {
+      $0.value.patch?.checksum == patch.checksum && $0.value.patch?.header == patch.header
+    }
+    for key in holders.keys { remove(key) }
+    return !holders.isEmpty
+  }
+
   /// - Parameter patch: `nil` if it does not pay.
   package mutating func insert(_ patch: RootPatch?, for key: Key) {
     remove(key)

@@ -70,13 +70,34 @@ struct ScrubService: Sendable {
     // A bad block of a table or a blob file names no key.
     let isUnnamed = pass.findings.damages.contains { $0.keyspace == nil && $0.file == nil }
     let values = isUnnamed && replica.isLastCopy ? try await unreadableValues(stream, progress: response) : []
+    let patches = try await damagedPatches(stream, progress: response)
+    response.damageCount += patches.count
     response.isComplete = pass.isComplete
     response.damages = try await pool.run { [findings = pass.findings] in
       // So that no alarm outlasts a pass that has found nothing.
       _ = try? replica.store.recheckDamage()
       return (findings.damages + values).prefix(Self.listed).map(describe)
     }
+    response.damages += patches.prefix(Self.listed - response.damages.count)
     try await stream.send(response.encode())
+  }
+
+  private func damagedPatches(_ stream: ServerStream, progress: ScrubResponse) async throws -> [ScrubResponse
+    .Damage]
+  {
+    var (pass, reported) = (PatchScrub(of: replica.patches), ContinuousClock.now)
+    while !pass.isComplete {
+      try Task.checkCancellation()
+      pass = try await pool.run { [pass] in
+        var next = pass
+        next.read(replica.patches)
+        return next
+      }
+      guard reported.duration(to: .now) >= Self.reportPeriod else { continue }
+      try await stream.send(progress.encode())
+      reported = .now
+    }
+    return pass.damages.map { ScrubResponse.Damage(keyspace: "", key: [], detail: $0) }
   }
 
   /// Reads each value by its key, and lists one finding for each file or key that fails.

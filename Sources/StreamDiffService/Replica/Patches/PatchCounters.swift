@@ -9,6 +9,7 @@ final class PatchCounters: Sendable {
   let encoded = Count()
   let fetched: Count = Count()
   let skipped = Count()
+  let damaged: Count = Count()
   let mirrorRounds = (decoded: Count(), declined: Count())
   let pushPatches = (decoded: Count(), declined: Count())
   private let fallbacks: Mutex<[String: Int]> = Mutex([:])
@@ -37,6 +38,9 @@ final class PatchCounters: Sendable {
     report.add(.counter("patch_sent_bytes", "Patches given to pulls and mirrors."), sentBytes.value)
     report.add(.counter("patches_encoded", "Patches that were encoded."), encoded.value)
     report.add(.counter("patches_skipped", "Encodings that did not pay, or were abandoned."), skipped.value)
+    report.add(
+      .counter("patches_damaged", "Stored patches that were dropped because they were damaged."),
+      damaged.value)
     report.add(
       .counter("mirror_patches_decoded", "Mirror rounds that this target received as patches."),
       mirrorRounds.decoded.value)

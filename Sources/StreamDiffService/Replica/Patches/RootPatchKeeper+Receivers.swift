@@ -146,7 +146,9 @@ extension RootPatchKeeper {
         state.cache.knows(key) || state.cache.paths(startingLike: key, atMost: length)[key.to] != nil
       return (.failure(state.isStopped ? .off : isKnown ? .smallGain : .unknownBase), [])
     }
-    return try result.get()
+    let patches = try result.get()
+    guard patches.allSatisfy(checkInMemory) else { throw Fallback.failed }
+    return patches
   }
 
   /// - Parameter look: returns the value, or else the jobs for which it waits.

@@ -43,6 +43,8 @@ final class RootPatchKeeper: Sendable {
   private let files: PatchFiles
   /// The largest patch that memory can hold.
   private let memoryBytes: Int
+  private let scrubPeriod: Duration
+  private let noteDamage: @Sendable (_ symptom: String) -> Void
   private let bell = Doorbell()
   private let thread = Mutex<WorkerThread?>(nil)
 
@@ -52,9 +54,14 @@ final class RootPatchKeeper: Sendable {
     let freeBytes: @Sendable () -> Int = { Int(clamping: replica.diskHeadroom().available) }
     (store, pushes, self.logger, self.replica) = (replica.store, replica.pushes, logger, replica)
     memoryBytes = cache.policy.patchBytes
+    scrubPeriod = configuration.scrubPeriod
+    noteDamage = { [counts] symptom in
+      counts.damaged.add(1)
+      logger.warning("dropped a damaged patch (\(symptom)); no data is lost, but check this host's hardware")
+    }
     files = PatchFiles(
       in: configuration.directory, limit: capacity > 0 ? configuration.patchDiskBytes : 0,
-      freeBytes: freeBytes)
+      freeBytes: freeBytes, onDamage: noteDamage)
     steps = SavedSteps(of: replica, in: configuration.directory, files: files)
     spool = SpoolSpace(home: configuration.directory, freeBytes: freeBytes)
     state = AsyncCondition(PatchJobs(cache: cache))
@@ -93,6 +100,14 @@ final class RootPatchKeeper: Sendable {
       state.cache.insert(patch, for: key)
     }
     bell.ring()
+  }
+
+  /// Drops a patch in memory if it is damaged. The reads of a file check themselves.
+  /// - Returns: whether the patch may be sent.
+  func checkInMemory(_ patch: RootPatch) -> Bool {
+    guard patch.file == nil, (try? patch.isIntact()) != true else { return true }
+    if state.update({ $0.cache.discard(patch) }) { noteDamage("in memory: \(PatchScrub.wrongChecksum)") }
+    return false
   }
 
   /// The paths that differ between two contents of one keyspace. Blocks.
@@ -208,6 +223,7 @@ final class RootPatchKeeper: Sendable {
 
   private func run() {
     var nextExpiry = ContinuousClock.now + Self.idlePeriod
+    var scrub = PatchScrubSchedule(period: scrubPeriod)
     var workers: [(thread: WorkerThread, hasEnded: AsyncCondition<Bool>)] = []
     while true {
       let (releases, isStopped) = state.withLock { state in
@@ -231,11 +247,12 @@ final class RootPatchKeeper: Sendable {
       reviewQueue()
       let now = ContinuousClock.now
       while let worker = startDueJob() { workers.append(worker) }
+      scrub.step(self)
       // A job that is due and cannot start waits for the end of another.
       let times =
         state.withLock { $0.waiting.map(\.due).filter { $0 > now } }
         + (pushes.isEmpty && files.bytes == 0 ? [] : [.now + Self.diskPeriod])
-      bell.wait(for: times.min().map { max(.zero, $0 - .now) })
+      bell.wait(for: max(.zero, times.reduce(scrub.due, min) - .now))
     }
   }
 

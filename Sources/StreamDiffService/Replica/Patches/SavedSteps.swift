@@ -132,13 +132,26 @@ final class SavedSteps: Sendable {
 
   // MARK: Reading
 
-  /// Reads the patches of some steps once, to check them. Blocks.
+  /// The patches of all steps, not checked yet.
+  var patches: [RootPatch] {
+    state.withLock { state in
+      state.histories.values.flatMap { history in
+        history.steps.compactMap { step in
+          state.files[path(of: step, in: history.keyspace)].map(step.patch(in:))
+        }
+      }
+    }
+  }
+
+  /// Reads the patches of some steps once, to check them. It discards a damaged one. Blocks.
   /// - Returns: `nil` if one is gone or damaged.
   func links(of steps: [PatchHistory.Step], in keyspace: UInt32) -> [Link]? {
     let links = steps.compactMap { step -> Link? in
       guard let file = state.withLock({ $0.files[path(of: step, in: keyspace)] }) else { return nil }
       let patch = step.patch(in: file)
-      return (try? patch.isIntact()) == true ? Link(patch: patch, footprint: step.footprint) : nil
+      let isIntact: Bool? = try? patch.isIntact()
+      if isIntact == false { file.discard(because: PatchScrub.wrongChecksum) }
+      return isIntact == true ? Link(patch: patch, footprint: step.footprint) : nil
     }
     return links.count == steps.count ? links : nil
   }

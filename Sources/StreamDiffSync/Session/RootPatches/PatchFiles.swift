@@ -6,11 +6,16 @@ import Synchronization
 ///
 /// Together they take at most `limit`, and no more than the space that they leave free. The file that was used least
 /// recently goes first, even if a receiver is still reading it. Expendable files take only the space that the others leave,
-/// and go before them. Calls block.
+/// and go before them. Each read of a file that this process has written is checked against checksums in memory. Calls block.
 package final class PatchFiles: Sendable {
   /// A patch does not fit the budget, or its file was removed to free disk space.
   package struct NoSpace: Error, CustomStringConvertible {
     package var description: String { "the patch does not fit the disk space for patches" }
+  }
+
+  /// A file does not hold what was written, and has been removed.
+  package struct Damage: Error, CustomStringConvertible {
+    package let description: String
   }
 
   private struct Entry {
@@ -52,13 +57,19 @@ package final class PatchFiles: Sendable {
   private let directory: String?
   package let limit: Int
   private let freeBytes: @Sendable () -> Int
+  private let onDamage: @Sendable (_ symptom: String) -> Void
   private let state = Mutex(State())
 
   /// - Parameters:
   ///   - directory: `nil` for `TMPDIR`.
   ///   - freeBytes: reads the free space that nothing else needs.
-  package init(in directory: String?, limit: Int, freeBytes: @escaping @Sendable () -> Int) {
+  ///   - onDamage: is called once for each file that is removed because it is damaged.
+  package init(
+    in directory: String?, limit: Int, freeBytes: @escaping @Sendable () -> Int,
+    onDamage: @escaping @Sendable (_ symptom: String) -> Void = { _ in }
+  ) {
     (self.directory, self.limit, self.freeBytes) = (directory, limit, freeBytes)
+    self.onDamage = onDamage
   }
 
   /// Files in `TMPDIR`, which take at most half of its free space.
@@ -136,7 +147,7 @@ package final class PatchFiles: Sendable {
     return file
   }
 
-  /// Counts a file that an earlier process has saved.
+  /// Counts a file that an earlier process has saved. Its reads are not checked.
   package func adopt(_ name: String, byteCount: Int) -> any RootPatchFile {
     add(Entry(name: name, bytes: byteCount))
   }
@@ -157,8 +168,13 @@ package final class PatchFiles: Sendable {
   }
 
   fileprivate final class File: RootPatchFile {
+    /// The bytes that one checksum covers.
+    private static let blockBytes: Int = 8 << 10
+
     private let id: UInt64
     private let owner: PatchFiles
+    /// One for each block that `append` has written.
+    private let checksums: Mutex<[CRC32C]> = Mutex([])
 
     init(id: UInt64, owner: PatchFiles) { (self.id, self.owner) = (id, owner) }
 
@@ -167,6 +183,12 @@ package final class PatchFiles: Sendable {
     var exists: Bool { owner.state.withLock { $0.entries[id] != nil } }
 
     func remove() { owner.state.withLock { $0.entries.removeValue(forKey: id) }?.removeName() }
+
+    func discard(because symptom: String) {
+      guard let entry = owner.state.withLock({ $0.entries.removeValue(forKey: id) }) else { return }
+      entry.removeName()
+      owner.onDamage("\(entry.name ?? "a file without a name"): \(symptom)")
+    }
 
     /// - Returns: `false` unless the file was made with O_TMPFILE, and has never had a name.
     func link(as name: String) -> Bool {
@@ -195,16 +217,53 @@ package final class PatchFiles: Sendable {
       try bytes.withUnsafeBytes {
         try spill.file.write($0, at: UInt64(entry.bytes), path: spill.path)
       }
+      checksums.withLock { checksums in
+        var done = 0
+        while done < bytes.count {
+          let filled = (entry.bytes + done) % Self.blockBytes
+          let end = min(bytes.count, done + Self.blockBytes - filled)
+          let begun: CRC32C = filled == 0 ? .empty : checksums.removeLast()
+          checksums.append(begun.extended(over: bytes.span.extracting(done..<end).bytes))
+          done = end
+        }
+      }
     }
 
     func read(_ range: Range<Int>) throws -> [UInt8] {
-      guard let spill = try owner.state.withLock({ $0.use(id) })?.opened() else { throw NoSpace() }
-      var bytes = [UInt8](repeating: 0, count: range.count)
-      let count = try bytes.withUnsafeMutableBytes {
-        try spill.file.read(into: $0, at: UInt64(range.lowerBound), path: spill.path)
+      try read(range, of: owner.state.withLock { $0.use(id) })
+    }
+
+    func inspect(_ range: Range<Int>) throws -> [UInt8] {
+      try read(range, of: owner.state.withLock { $0.entries[id] })
+    }
+
+    private func read(_ range: Range<Int>, of entry: Entry?) throws -> [UInt8] {
+      guard let entry else { throw NoSpace() }
+      let spill = try entry.opened()
+      let blocks =
+        range.lowerBound / Self.blockBytes..<(range.upperBound + Self.blockBytes - 1) / Self.blockBytes
+      let start = blocks.lowerBound * Self.blockBytes
+      let end = min(entry.bytes, blocks.upperBound * Self.blockBytes)
+      var bytes: [UInt8]
+      do { bytes = try spill.bytes(in: start..<end) } catch {
+        throw damage((error as? FileError)?.detail ?? "\(error)")
       }
-      guard count == range.count else { throw FileError(.changed, path: spill.path, "a patch was cut short") }
+      let expected: [CRC32C] = checksums.withLock { Array($0[blocks.clamped(to: $0.indices)]) }
+      for (index, checksum) in expected.enumerated() {
+        let block = index * Self.blockBytes..<min(bytes.count, (index + 1) * Self.blockBytes)
+        let found = CRC32C(bytes.span.extracting(block).bytes)
+        guard found == checksum else {
+          throw damage("the checksum at offset \(start + block.lowerBound) is wrong")
+        }
+      }
+      bytes.removeLast(end - range.upperBound)
+      bytes.removeFirst(range.lowerBound - start)
       return bytes
+    }
+
+    private func damage(_ symptom: String) -> Damage {
+      discard(because: symptom)
+      return Damage(description: symptom)
     }
   }
 }
