@@ -74,7 +74,7 @@ final class ModelGroup: BackupSource {
       keptVersions: [:], isComplete: true)
   }
 
-  func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
+  func withView<Value>(_ body: (LeasedView, @escaping Pull) async throws -> Value) async throws -> Value {
     let (index, state) = current.withLock { $0 }
     let contents = state.mapValues(ModelKeyspace.init)
     let keyspaces = contents.sorted { $0.key < $1.key }.map { name, content in

@@ -44,7 +44,7 @@ final class RottingGroup: BackupSource {
     }
   }
 
-  func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
+  func withView<Value>(_ body: (LeasedView, @escaping Pull) async throws -> Value) async throws -> Value {
     let state = state
     let history = state.history
     let keyspace = SnapshotManifest.Keyspace(name: Self.name, kind: .plain, position: history.head.position)

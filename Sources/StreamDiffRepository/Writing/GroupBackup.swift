@@ -41,15 +41,17 @@ package struct BackupResult: Sendable {
 
 /// Where a backup reads a group's state.
 package protocol BackupSource: Sendable {
-  /// Makes a sink equal to a keyspace of the view, or to one of its tagged versions.
+  /// Makes a sink equal to a keyspace of the view, or to one of its tagged versions. Several calls may run at once.
   typealias Pull = @Sendable (any SyncSink, ReceiverOptions, VersionNumber?) async throws -> Void
 
   /// Runs `body` with a view that has every write acknowledged before the call.
-  func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value
+  func withView<Value>(_ body: (LeasedView, @escaping Pull) async throws -> Value) async throws -> Value
 }
 
 extension ViewClient: BackupSource {
-  package func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
+  package func withView<Value>(_ body: (LeasedView, @escaping Pull) async throws -> Value) async throws
+    -> Value
+  {
     try await withView { (reader: ViewReader) in
       try await body(reader.view) { sink, options, version in
         _ = try await reader.pull(into: sink, options: options, at: version)
@@ -162,6 +164,7 @@ package final class GroupBackup: Sendable {
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
       }
       guard mayWrite else { return nil }
+      if previous == nil { address.makePrivate(warn: observer.warn) }
       if let previous {
         if let gap, !options.acceptsNewHistory { throw refusal(of: previous, because: gap) }
         let losses = try await Succession.losses(from: previous, to: selected, visible: view.manifest) {
@@ -220,7 +223,9 @@ package final class GroupBackup: Sendable {
     for name in selected.map(\.name) {
       guard let tags = view.omittedTags[name], state.withLock({ $0.withOmittedTags.insert(name).inserted })
       else { continue }
-      observer.warn(tags.warning(ofOmissionIn: name))
+      observer.warn(
+        "this backup holds only the newest version of keyspace \(name), and omits \(tags), because the server "
+          + "did not send the tagged versions: upgrade it, and back up again")
     }
   }
 
@@ -268,7 +273,7 @@ package final class GroupBackup: Sendable {
   /// Uploads what the keyspaces need beyond the latest version. Damage on the server costs only the versions that have it.
   /// - Returns: the entries of the new version, sorted by name, and what they lack.
   private func write(
-    _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: BackupSource.Pull,
+    _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: @escaping BackupSource.Pull,
     after latest: VersionWriter.Latest, lost: LostObjects?, _ options: BackupOptions
   ) async throws -> ([RepositoryManifest.Keyspace], BackupGaps) {
     let meter = SyncMeter()
@@ -279,19 +284,17 @@ package final class GroupBackup: Sendable {
       try await withUploads(to: writer.repository.store) { uploader in
         let round = KeyspaceBackup.Round(
           view: view, latest: latest, lost: lost, options: options, cache: writer.cache, uploader: uploader)
-        var (entries, gaps): ([RepositoryManifest.Keyspace], BackupGaps) = ([], BackupGaps())
-        for keyspace in selected {
+        let backups: [KeyspaceBackup] = selected.map { keyspace in
           let reader = BackupReader(
             keyspace: keyspace.name, newest: view.histories[keyspace.name]?.head.number,
             catalog: latest.catalog, unreadable: unreadable, meter: meter, observer: observer)
-          let backup = KeyspaceBackup(keyspace: keyspace, round: round, reader: reader)
-          do {
-            entries += try await backup.run(pull, noting: &gaps)
-          } catch let failure as ClientFailure where failure.isStoredDamage {
-            entries += backup.keepLastCopy(noting: &gaps)
-            if entries.isEmpty, keyspace == selected.last { throw failure }
-          }
+          return KeyspaceBackup(keyspace: keyspace, round: round, reader: reader)
         }
+        let outcomes = try await KeyspaceBackup.run(backups, pull)
+        let entries: [RepositoryManifest.Keyspace] = outcomes.flatMap(\.entries)
+        if entries.isEmpty, let damage = outcomes.last?.damage { throw damage }
+        var gaps = BackupGaps()
+        for gap in outcomes.flatMap(\.gaps.listed) { gaps.add(gap.loss, of: gap.keyspace) }
         return (entries.sorted { $0.name < $1.name }, gaps)
       }
     }

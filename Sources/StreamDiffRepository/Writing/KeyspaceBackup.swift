@@ -2,9 +2,9 @@ import StreamDiffCore
 import StreamDiffSync
 
 /// Uploads one keyspace in a round of a backup, with its deadlines and with every tagged version that is whole.
-struct KeyspaceBackup {
+struct KeyspaceBackup: Sendable {
   /// What the keyspaces of one new version share.
-  struct Round {
+  struct Round: Sendable {
     let view: LeasedView
     let latest: VersionWriter.Latest
     let lost: LostObjects?
@@ -23,6 +23,18 @@ struct KeyspaceBackup {
     }
   }
 
+  struct Outcome: Sendable {
+    /// The entries for the new manifest.
+    var entries: [RepositoryManifest.Keyspace] = []
+    var gaps: BackupGaps = BackupGaps()
+    /// The server's damage, if it has left nothing to add to the repository's last copy.
+    var damage: ClientFailure?
+  }
+
+  /// A keyspace up to this size waits longer for round trips than for its bytes, and needs little memory.
+  private static let smallBytes: Int = 2 << 20
+  /// The small keyspaces that are copied at once.
+  private static let width: Int = 8
   /// Reads the repository for the merges that the server cannot supply.
   private static let mergePool: ReadPool = ReadPool(threads: 2, queued: 64)
 
@@ -32,9 +44,43 @@ struct KeyspaceBackup {
 
   private var name: KeyspaceName { keyspace.name }
 
-  /// - Returns: the entries for the new manifest.
+  private var isSmall: Bool {
+    let older: Int = round.view.histories[name]?.older.reduce(0) { $0 &+ $1.position.bytes } ?? 0
+    return keyspace.bytes &+ older <= Self.smallBytes
+  }
+
+  /// Copies several small keyspaces at once, and then each large one alone.
+  /// - Returns: the outcomes in the order of `backups`.
+  static func run(_ backups: [KeyspaceBackup], _ pull: @escaping BackupSource.Pull) async throws -> [Outcome]
+  {
+    var outcomes = [Outcome](repeating: Outcome(), count: backups.count)
+    try await withThrowingTaskGroup(of: (Int, Outcome).self) { group in
+      for (started, index) in backups.indices.filter({ backups[$0].isSmall }).enumerated() {
+        if started >= width, let (ended, outcome) = try await group.next() { outcomes[ended] = outcome }
+        group.addTask { (index, try await backups[index].outcome(pull)) }
+      }
+      for try await (ended, outcome) in group { outcomes[ended] = outcome }
+    }
+    for index in backups.indices where !backups[index].isSmall {
+      outcomes[index] = try await backups[index].outcome(pull)
+    }
+    return outcomes
+  }
+
+  private func outcome(_ pull: BackupSource.Pull) async throws -> Outcome {
+    var gaps = BackupGaps()
+    do {
+      let entries = try await run(pull, noting: &gaps)
+      return Outcome(entries: entries, gaps: gaps)
+    } catch let failure as ClientFailure where failure.isStoredDamage {
+      let entries = keepLastCopy(noting: &gaps)
+      return Outcome(entries: entries, gaps: gaps, damage: failure)
+    }
+  }
+
   /// - Throws: the server's damage, if it leaves nothing to add to the repository's last copy.
-  func run(_ pull: BackupSource.Pull, noting gaps: inout BackupGaps) async throws -> [RepositoryManifest
+  private func run(_ pull: BackupSource.Pull, noting gaps: inout BackupGaps) async throws
+    -> [RepositoryManifest
     .Keyspace]
   {
     defer { if !round.options.isContinuous { forgetContent() } }
@@ -53,7 +99,7 @@ struct KeyspaceBackup {
   }
 
   /// Keeps the keyspace and its deadlines as the latest version has them, or records that it is missing.
-  func keepLastCopy(noting gaps: inout BackupGaps) -> [RepositoryManifest.Keyspace] {
+  private func keepLastCopy(noting gaps: inout BackupGaps) -> [RepositoryManifest.Keyspace] {
     forgetContent()
     guard let previous = round.intactCopy(of: name), let old = previous[name] else {
       gaps.add(.keyspace, of: name)

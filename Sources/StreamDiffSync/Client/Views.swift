@@ -6,17 +6,20 @@ import StreamDiffWire
 package struct ViewReader: Sendable {
   package let view: LeasedView
   let client: StreamDiffClient
-  /// Names the view in each call.
-  let metadata: Metadata
 
-  /// Makes `sink` equal to a keyspace of the view. One pull runs at a time.
+  /// Makes `sink` equal to a keyspace of the view. Several pulls may run at once.
   /// - Parameter version: one of those in `LeasedView.histories`; `nil` for the newest.
   package func pull(into sink: some SyncSink, options: ReceiverOptions, at version: VersionNumber? = nil)
     async throws(ClientFailure) -> SyncReport
   {
-    let named: [HeaderField] = version.map { [HeaderField(SnapshotMetadata.version, "\($0)")] } ?? []
-    client.connection.pin(view.manifest, Metadata(fields: metadata.fields + named))
-    return try await client.pull(into: sink, options: options)
+    guard let version else { return try await client.pull(into: sink, options: options) }
+    let keyspace: KeyspaceName = options.common.keyspace
+    guard let record = view.histories[keyspace]?.versions.version(.number(version)) else {
+      preconditionFailure("the view lacks \(version) of \(keyspace)")
+    }
+    let pin = VersionPin(
+      keyspace: keyspace, version: VersionLog.Version(number: version.rawValue, root: record.root))
+    return try await StreamDiffClient(.pinned(pin), of: client).pull(into: sink, options: options)
   }
 }
 
@@ -58,7 +61,7 @@ package final class ViewClient: Sendable {
     var outcome: Result<Value, any Error>
     do {
       try await completeHistories(of: &view)
-      let value = try await body(ViewReader(view: view, client: client, metadata: metadata))
+      let value = try await body(ViewReader(view: view, client: client))
       outcome = .success(value)
     } catch {
       outcome = .failure(await loss(of: lease, behind: error) ?? error)
@@ -78,10 +81,17 @@ package final class ViewClient: Sendable {
       do { view.histories[name] = try await reader.history() } catch let error as RPCError
         where error.status.code == .unimplemented
       {
-        view.omittedTags[name] = (try? await client.versions(of: name).log()).flatMap { TagList($0) }
+        view.omittedTags[name] = await omittedTags(of: name)
       } catch {
         throw ClientFailure(error)
       }
+    }
+  }
+
+  /// A backup of the newest version is still worth having if the server does not list the tags.
+  private func omittedTags(of name: KeyspaceName) async -> String? {
+    do { return TagList(try await client.versions(of: name).log()).map { "the tags \($0)" } } catch {
+      return "any tags that it has (listing them failed: \(ClientFailure(error).detail))"
     }
   }
 

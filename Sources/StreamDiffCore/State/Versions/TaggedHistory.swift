@@ -164,10 +164,4 @@ package struct TagList: Hashable, Sendable, CustomStringConvertible {
     return named.joined(separator: ", ")
       + (tags.count > named.count ? " and \(tags.count - named.count) more" : "")
   }
-
-  /// The warning of a backup that lacks these tags.
-  package func warning(ofOmissionIn keyspace: KeyspaceName) -> String {
-    "this backup holds only the newest version of keyspace \(keyspace), and omits the tags \(self), because the server "
-      + "did not send the tagged versions: upgrade it, and back up again"
-  }
 }
