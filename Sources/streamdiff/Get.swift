@@ -58,7 +58,7 @@ struct Get: NamedCommand {
     do {
       let key = try keyBytes(key)
       if let backup = try stored.read(at: snapshot, of: selection) {
-        return try await read(key, from: backup.open(keyspace.name, observer: server.observer).version)
+        return try await read(key, from: backup.entries(of: keyspace.name, observer: server.observer))
       }
       let view = snapshot.completed(by: selection)
       try await view.withClient(
@@ -101,8 +101,8 @@ struct Get: NamedCommand {
     printer.finish(index: entry.index, deadline: entry.deadline)
   }
 
-  private func read(_ key: [UInt8], from backup: BackupVersion) async throws {
-    var printer = Printer(isJSON: server.json, version: backup.version)
+  private func read(_ key: [UInt8], from backup: BackupEntries) async throws {
+    var printer = Printer(isJSON: server.json, version: backup.record.number.rawValue)
     let isFound = try await backup.read(backup.kind == .directory ? Self.path(key) : key) { printer.add($0) }
     guard isFound else { throw absence(hasKeyspace: true) }
     printer.finish(index: .zero, deadline: nil)

@@ -49,7 +49,7 @@ struct ListFiles: NamedCommand {
     do {
       let listed = PathText.bytes(path ?? "")
       if let backup = try stored.read(at: snapshot, of: selection) {
-        let version = try await backup.open(keyspace.name, observer: server.observer).version
+        let version = try await backup.entries(of: keyspace.name, observer: server.observer)
         return try await printFiles { try await version.list(listed, isRecursive: recursive, $0) }
       }
       if keyspaces {

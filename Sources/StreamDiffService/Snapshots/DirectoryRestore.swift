@@ -7,6 +7,8 @@ import StreamDiffStorage
 /// not restored, and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
   package struct Result: Sendable {
+    /// What the directory holds. Without versions, that may differ from the backup's manifest.
+    package let manifest: SnapshotManifest
     /// The number of restored keys whose deadlines have passed.
     package var dueKeys = 0
     /// The versions of each keyspace that is versioned again.
@@ -28,7 +30,8 @@ public enum DirectoryRestore {
   /// A restore that fails removes what it wrote. If it is killed, no server accepts the directory, and the next restore
   /// starts it again.
   /// - Parameter withVersions: whether versioned keyspaces stay versioned, with their tagged versions, tags and
-  ///   withdrawals. `false` restores only their newest content, which is the way past a damaged version.
+  ///   withdrawals. `false` is the way past a damaged version. It restores only the content of `stable`, or the newest if
+  ///   that is missing or damaged.
   /// - Throws: `.refused` unless the directory is missing or empty; `.verification` if the file is damaged.
   @discardableResult
   public static func run(
@@ -47,13 +50,14 @@ public enum DirectoryRestore {
     var summary = ExportSummary(reader)
     let result = try await run(
       reader, into: directory, withVersions: withVersions, meter: meter)
+    summary.manifest = result.manifest
     (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
     summary.omissions = reader.gaps.affectingRestore(withVersions: withVersions).warnings(about: "the export")
     return summary
   }
 
   package static func run(
-    _ source: some RestoreSource, into path: String, withVersions: Bool,
+    _ source: any VersionBackup, into path: String, withVersions: Bool,
     meter: ScanMeter
   ) async throws(ClientFailure) -> Result {
     let files = PosixFileSystem()
@@ -68,11 +72,10 @@ public enum DirectoryRestore {
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
-      // A versioned keyspace would refuse the writes of `invite`.
-      let histories = source.histories.filter { $0.key != .reserved }
+      var content: any RestoreSource = source
+      if !withVersions { content = try await DefaultContent(of: source) }
       let result = try await writeState(
-        source, histories: withVersions ? histories : [:], at: base,
-        to: DataDirectory.statePath(stateNumber, in: path), meter)
+        content, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -106,9 +109,11 @@ public enum DirectoryRestore {
   }
 
   private static func writeState(
-    _ source: some RestoreSource, histories: [KeyspaceName: TaggedHistory], at base: EntryID, to path: String,
+    _ source: some RestoreSource, at base: EntryID, to path: String,
     _ meter: ScanMeter
   ) async throws -> Result {
+    // A versioned keyspace would refuse the writes of `invite`.
+    let histories = source.histories.filter { $0.key != .reserved }
     meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
       try PosixFileSystem().createDirectory(path)
@@ -119,7 +124,7 @@ public enum DirectoryRestore {
       try store.startCompaction()
       return store
     }
-    var result = Result()
+    var result = Result(manifest: source.manifest)
     do {
       try await FileThreads.run { () throws in
         let transaction = try store.transaction()
@@ -171,7 +176,7 @@ public enum DirectoryRestore {
     guard failure.kind == .verification || (error as? StorageError)?.code == .damaged else { return error }
     return ClientFailure(
       .verification,
-      "\(failure.detail); --no-versions restores only the newest version of each keyspace, without its channels"
+      "\(failure.detail); --no-versions restores one version of each keyspace, without its channels"
     )
   }
 

@@ -6,7 +6,8 @@ import Synchronization
 
 /// The content and size of an export file.
 public struct ExportSummary: Sendable {
-  public let manifest: SnapshotManifest
+  /// After a restore, what the new directory holds.
+  public package(set) var manifest: SnapshotManifest
   public let fileBytes: Int
   /// The history that `manifest.index` belongs to; `nil` if the file does not record it.
   public let history: HistoryID?

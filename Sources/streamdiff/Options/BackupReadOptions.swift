@@ -92,12 +92,25 @@ struct BackupRead: Sendable {
   func open(_ keyspace: KeyspaceName, observer: TerminalObserver) async throws -> (
     version: BackupVersion, inputs: [PullInput]
   ) {
+    let (channels, version, inputs) = try await choose(in: keyspace, observer: observer)
+    return (try await channels.contents(of: [version], observer: observer)[0], inputs)
+  }
+
+  /// Opens the version for a command that reads only a part of it.
+  func entries(of keyspace: KeyspaceName, observer: TerminalObserver) async throws -> BackupEntries {
+    let (channels, version, _) = try await choose(in: keyspace, observer: observer)
+    return try await channels.entries(of: version, observer: observer)
+  }
+
+  private func choose(in keyspace: KeyspaceName, observer: TerminalObserver) async throws -> (
+    BackupChannels, VersionRecord, [PullInput]
+  ) {
     let (channels, alternative, inputs) = try await location.channels(of: keyspace)
     _ = try channels.wholeHistory(orElse: alternative)
     let version: VersionRecord = try channels.version(choice)
     // A damaged server has left its newest version out, or some tagged ones.
     if version == channels.history?.head { channels.warnings.forEach(observer.warn) }
-    return (try await channels.contents(of: [version], observer: observer)[0], inputs)
+    return (channels, version, inputs)
   }
 }
 

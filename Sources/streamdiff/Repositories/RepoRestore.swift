@@ -55,11 +55,12 @@ extension Repo {
       let counts = opened.store.meter.counts
       let unversioned = source.versionedKeyspaces.filter { result.versions[$0] == nil }
       let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
-      tags.warnAfterRestore(of: source.versionedKeyspaces, withVersions: history.versions)
+      tags.warnAfterRestore(
+        of: source.versionedKeyspaces, into: result.manifest, withVersions: history.versions)
       for (name, symptom) in source.unreadableTags.sorted(by: { $0.key < $1.key }) {
         Output.complain("the tags of keyspace \(name) cannot be restored, because \(symptom)")
       }
-      source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
+      result.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
       version.gaps.warn(about: "backup v\(version.version)")
       guard !output.json else {
         let own: [(String, JSON)] =
@@ -69,18 +70,18 @@ extension Repo {
             ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
           ] + version.gaps.json
         return Output.print(
-          JSON.object(source.manifest.json + own + tags.json + source.manifest.json(ofDueKeys: due)).text)
+          JSON.object(result.manifest.json + own + tags.json + result.manifest.json(ofDueKeys: due)).text)
       }
       Output.print(
-        source.manifest.text(
+        result.manifest.text(
           "restored \(PathText.display(dataDir)) from v\(version.version) of \(readable(timestamp: version.time)): "
             + "fetched \(readable(bytes: counts.bytesRead)) in \(counts.requests) requests"))
-      if let line = source.manifest.text(ofDueKeys: due) { Output.print(line) }
+      if let line = result.manifest.text(ofDueKeys: due) { Output.print(line) }
       for line in source.versionedKeyspaces.compactMap(tags.text(ofRestored:)) { Output.print(line) }
       for name in unversioned {
         let last: LastVersion = source.lastVersions[name] ?? .unknown
         Output.print(
-          "keyspace \(name) has only its last published version, and is not versioned until the next `push --atomic`; "
+          "keyspace \(name) has only one version, and is not versioned until the next `push --atomic`; "
             + (last.isKnown
               ? "its numbers then continue far above v\(last.number)"
               : "its numbers then begin again at v1, because the backup does not record them"))

@@ -28,7 +28,7 @@ struct ServerBackup {
     let isComplete: Bool
   }
 
-  private let source: any RestoreSource
+  private let source: any VersionBackup
   private let gaps: BackupGaps
   private let name: String
   private let isRepository: Bool
@@ -43,11 +43,11 @@ struct ServerBackup {
       guard argument != StandardStream.name || isatty(STDIN_FILENO) == 0 else {
         throw ClientFailure.unchanged("standard input is a terminal: redirect it, or name a file")
       }
-      let reader = try await FileThreads.run { () throws in try ExportReader(argument: argument) }
       guard !options.namesRepository else {
         throw ClientFailure.unchanged(
           "an export has no keys and one version: leave out the options for a repository")
       }
+      let reader = try await FileThreads.run { () throws in try ExportReader(argument: argument) }
       source = reader
       gaps = reader.gaps
       name = "the export"
@@ -94,10 +94,10 @@ struct ServerBackup {
     let result = try await TerminalObserver(showsProgress: showsProgress).show(.scan(meter)) {
       try await DirectoryRestore.run(source, into: directory, withVersions: withVersions, meter: meter)
     }
-    let manifest = source.manifest
+    let manifest = result.manifest
     let versioned = source.versionedKeyspaces.filter { $0 != .reserved }
     let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
-    tags.warnAfterRestore(of: versioned, withVersions: withVersions)
+    tags.warnAfterRestore(of: versioned, into: manifest, withVersions: withVersions)
     manifest.warnOfUnfinishedPushes(in: name)
     gaps.warn(about: name)
     var lines = [manifest.text("restored \(PathText.display(directory)) from \(name)")]

@@ -60,6 +60,7 @@ extension Snapshot {
     }
 
     private func exportToOutput(on connection: Connection) async throws {
+      Output.protectSecret()
       let summary = try await withClient(on: connection) {
         try await $0.export(toOutputOf: server.observer)
       }
@@ -132,7 +133,8 @@ extension Snapshot {
         }
       }
       summary.versionsOutput.warnAfterRestore(
-        of: summary.versions.keys.filter { $0 != .reserved }.sorted(), withVersions: history.versions)
+        of: summary.versions.keys.filter { $0 != .reserved }.sorted(), into: summary.manifest,
+        withVersions: history.versions)
       summary.print("restored \(dataDir) from \(export.name)", isJSON: json)
       RestoreNotice.warnOfRevocations(since: summary.manifest)
       if !summary.omissions.isEmpty { throw Exit.partial }

@@ -7,7 +7,7 @@ struct RestoreVersionsOption: ParsableArguments {
   @Flag(
     inversion: .prefixedNo,
     help:
-      "Restore the channels and their versions. --no-versions gets past a damaged version: it restores only the newest."
+      "Restore the channels and their versions. --no-versions gets past a damaged version: it restores only stable, or else the newest."
   )
   var versions: Bool = true
 }
@@ -61,21 +61,34 @@ struct BackupVersionsOutput {
         : "its newest version is \(head.number), with the content of \(history.head.number)")
   }
 
-  /// Names the tags that a restore has left out.
-  /// - Parameter versioned: the keyspaces that were versioned when the backup was made.
-  func warnAfterRestore(of versioned: [KeyspaceName], withVersions: Bool) {
-    for (name, list) in tags where restored[name] == nil {
-      var line = "--no-versions has left out the tags \(list) of keyspace \(name)"
-      if let history = histories[name], let stable = history.versions.version(.tag(.stable)),
-        stable.root != history.head.root
-      {
-        line += "; readers now get the content of \(history.head.number), which was not on stable"
-      }
-      Output.complain(line)
+  /// Names the tags that a restore has left out, and the version that it has taken instead.
+  /// - Parameters:
+  ///   - versioned: the keyspaces that were versioned when the backup was made.
+  ///   - content: what the restore has written.
+  func warnAfterRestore(of versioned: [KeyspaceName], into content: SnapshotManifest, withVersions: Bool) {
+    for name in versioned where restored[name] == nil {
+      guard let history = histories[name] else { continue }
+      let omitted: String? = TagList(history.versions).map { "the tags \($0)" }
+      let choice: String? = Self.choice(of: content[name]?.root, in: history)
+      guard omitted != nil || choice != nil else { continue }
+      Output.complain(
+        "--no-versions has left out \(omitted ?? "the versions") of keyspace \(name)\(choice ?? "")")
     }
     for name in versioned where withVersions && restored[name] == nil {
       Output.complain(
         "the backup lacks the versions of keyspace \(name), so only its newest content was restored")
     }
+  }
+
+  /// - Returns: `nil` if readers got the newest content before the restore too.
+  private static func choice(of root: Digest?, in history: TaggedHistory) -> String? {
+    let newest: String = "; readers now get the content of \(history.head.number), which was not on stable"
+    guard let stable = history.versions.version(.tag(.stable)) else {
+      return history.defaultVersion == .removed ? newest : nil
+    }
+    if stable.root == history.head.root { return nil }
+    guard stable.root == root else { return "\(newest), because \(stable.number) is damaged" }
+    return
+      "; it has the content of stable (\(stable.number)), and not that of the newer \(history.head.number)"
   }
 }

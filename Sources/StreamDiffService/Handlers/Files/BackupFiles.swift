@@ -3,7 +3,7 @@ package import StreamDiffSync
 import StreamDiffWire
 
 /// Reads a version of a backup as the service `Files` reads a keyspace.
-extension BackupVersion {
+extension BackupEntries {
   private static let bytesPerRead: Int = 4 << 20
 
   /// As `StreamDiffClient.list`.
@@ -11,8 +11,8 @@ extension BackupVersion {
     _ path: [UInt8], isRecursive: Bool, _ visit: ([FileInfo], FileView) -> Void
   ) async throws {
     var view = FileView()
-    view.version = version
-    view.pushState = pushState
+    view.version = record.number.rawValue
+    view.pushState = record.hasUnfinishedPush ? .unfinished : .finished
     let (tree, top) = try await entry(at: path)
     guard top.info.kind == .directory else { return visit([top.info], view) }
     var listing = FileTree.Listing(of: top.info.path, isRecursive: isRecursive, after: [], limit: .max)
@@ -34,9 +34,9 @@ extension BackupVersion {
       try self.value(of: isFile ? DirectoryKey.record(key) : key)
     }
     guard isFile else { return value.map(emit) != nil }
-    guard let (tree, entry) = value == nil ? try? await entry(at: key) : try await entry(at: key) else {
-      return false
-    }
+    let found: (FileTree, FileTree.Entry)
+    do { found = try await self.entry(at: key) } catch is ClientFailure where value == nil { return false }
+    let (tree, entry) = found
     if case .link(let target)? = entry.record?.content {
       emit(target)
       return true

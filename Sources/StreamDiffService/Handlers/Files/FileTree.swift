@@ -44,7 +44,7 @@ struct FileTree: Sendable {
     records = { try view.digests(in: keyspace, ranges: $0, limit: $1) }
   }
 
-  init(_ version: BackupVersion) throws(GRPCStatus) {
+  init(_ version: BackupEntries) throws(GRPCStatus) {
     try Self.check(version.kind, of: version.name)
     name = version.name
     get = { try version.value(of: $0) }

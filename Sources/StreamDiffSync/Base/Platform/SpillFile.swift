@@ -6,13 +6,15 @@ package struct SpillFile: Sendable {
   package let file: OpenFile
   /// For error messages.
   package let path: String
+  private let isInTMPDIR: Bool
 
   /// Creates the file in `TMPDIR`, else in /var/tmp, which is made for large files.
   /// - Parameter chosen: another directory.
   package init(in chosen: String? = nil) throws(FileError) {
     let directory = chosen ?? getenv("TMPDIR").map { String(cString: $0) } ?? "/var/tmp"
-    path = "\(directory)/streamdiff-sort"
-    var template = PathText.cString("\(path)-XXXXXX")
+    isInTMPDIR = chosen == nil
+    path = "a temporary file in \(chosen ?? "TMPDIR (\(directory))")"
+    var template = PathText.cString("\(directory)/streamdiff-sort-XXXXXX")
     let descriptor = chosen.map(Self.createUnnamed) ?? mkstemp(&template)
     guard descriptor >= 0 else {
       var error = FileError.system("create", path: directory)
@@ -54,7 +56,17 @@ package struct SpillFile: Sendable {
   }
 
   /// Takes a file that has a name and is written the same way.
-  init(_ file: OpenFile, path: String) { (self.file, self.path) = (file, path) }
+  init(_ file: OpenFile, path: String) { (self.file, self.path, isInTMPDIR) = (file, path, false) }
+
+  func write(_ bytes: UnsafeRawBufferPointer, at offset: UInt64) throws(FileError) {
+    do { try file.write(bytes, at: offset, path: path) } catch {
+      var failure: FileError = error
+      if isInTMPDIR, failure.code == .noSpace {
+        failure.detail += ": set TMPDIR to a directory with more free space"
+      }
+      throw failure
+    }
+  }
 }
 
 /// Appends to a spill file through a buffer.
@@ -81,7 +93,7 @@ struct SpillWriter {
   mutating func flush() throws(FileError) {
     let result: Result<Void, FileError> = buffer.withUnsafeBytes { bytes in
       do throws(FileError) {
-        return .success(try spill.file.write(bytes, at: flushed, path: spill.path))
+        return .success(try spill.write(bytes, at: flushed))
       } catch {
         return .failure(error)
       }

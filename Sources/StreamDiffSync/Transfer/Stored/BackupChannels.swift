@@ -112,35 +112,52 @@ package struct BackupChannels: ChannelBackup {
   package func contents(of versions: [VersionRecord], observer: any TransferObserver) async throws
     -> [BackupVersion]
   {
-    guard let history else { preconditionFailure("\(keyspace) has no versions") }
     let meter = ScanMeter()
-    return try await observer.show(.scan(meter)) {
-      let newest = try await backup.content(of: keyspace, meter: meter)
-      let wanted = Set(versions.map(\.number))
-      var content = LayeredSource(newest)
-      var built = [history.head.number: content]
-      for (offset, version) in history.older.enumerated().reversed()
-      where version.number >= wanted.min() ?? version.number {
-        content = try await applying(changesAt: offset, to: content)
-        guard content.tree.position == version.position else {
-          throw ClientFailure(
-            .verification, "\(version.number) of keyspace \(keyspace) in \(name) does not match its root")
-        }
-        if wanted.contains(version.number) { built[version.number] = content }
+    return try await observer.show(.scan(meter)) { try await contents(of: versions, meter: meter) }
+  }
+
+  func contents(of versions: [VersionRecord], meter: ScanMeter) async throws -> [BackupVersion] {
+    guard let history else { preconditionFailure("\(keyspace) has no versions") }
+    let newest = try await backup.content(of: keyspace, meter: meter)
+    let wanted = Set(versions.map(\.number))
+    var content = LayeredSource(newest)
+    var built = [history.head.number: content]
+    for (offset, version) in history.older.enumerated().reversed()
+    where version.number >= wanted.min() ?? version.number {
+      let layer = try await adding(changesAt: offset, to: content.layer)
+      content = try await FileThreads.run { [content] () throws in try content.replacingLayer(by: layer) }
+      guard content.tree.position == version.position else {
+        throw ClientFailure(
+          .verification, "\(version.number) of keyspace \(keyspace) in \(name) does not match its root")
       }
-      return try await FileThreads.run { [built] () throws in
-        try versions.map { version in
-          guard let content = built[version.number] else {
-            preconditionFailure("\(version.number) is of another backup")
-          }
-          return try BackupVersion(version, of: keyspace, kind: kind, content, over: newest)
+      if wanted.contains(version.number) { built[version.number] = content }
+    }
+    return try await FileThreads.run { [built] () throws in
+      try versions.map { version in
+        guard let content = built[version.number] else {
+          preconditionFailure("\(version.number) is of another backup")
         }
+        return try BackupVersion(version, of: keyspace, kind: kind, content, over: newest)
       }
     }
   }
 
-  private func applying(changesAt offset: Int, to content: LayeredSource) async throws -> LayeredSource {
-    let writer = Mutex(ChangeLayerWriter(over: content.layer))
+  /// One version of `history`, for a few reads. Of an export, it reads only what differs from the newest version in advance.
+  package func entries(of version: VersionRecord, observer: any TransferObserver) async throws
+    -> BackupEntries
+  {
+    guard let history, let newest = backup.entries(of: keyspace) else {
+      return BackupEntries(try await contents(of: [version], observer: observer)[0])
+    }
+    var layer = ChangeLayer()
+    for (offset, older) in history.older.enumerated().reversed() where older.number >= version.number {
+      layer = try await adding(changesAt: offset, to: layer)
+    }
+    return BackupEntries(version, of: keyspace, kind: kind, layer, over: newest)
+  }
+
+  private func adding(changesAt offset: Int, to layer: ChangeLayer) async throws -> ChangeLayer {
+    let writer = Mutex(ChangeLayerWriter(over: layer))
     try await backup.readChanges(ofVersion: offset, in: keyspace) { changes in
       var hash = SHA256()
       try writer.withLock { writer in
@@ -153,7 +170,7 @@ package struct BackupChannels: ChannelBackup {
         }
       }
     }
-    return try await FileThreads.run { () throws in try writer.withLock { try content.adding(&$0) } }
+    return try await FileThreads.run { () throws in try writer.withLock { try $0.finish() } }
   }
 }
 

@@ -38,6 +38,9 @@ package struct BackupVersion: BackupContent, StoredContent {
     return try BackupVersion(record, of: name, kind: kind, layers.adding(&writer), over: newest)
   }
 
+  /// What turns the newest content into this version.
+  var changes: ChangeLayer { layers.layer }
+
   package var tree: MerkleTree { layers.tree }
   package var pushState: PushState { record.hasUnfinishedPush ? .unfinished : .finished }
   package var warnings: [String] { [] }
@@ -62,7 +65,7 @@ package struct BackupVersion: BackupContent, StoredContent {
   }
 
   /// - Returns: `nil` if the version lacks the key.
-  package func value(of key: [UInt8]) throws -> [UInt8]? {
+  func value(of key: [UInt8]) throws -> [UInt8]? {
     var records: [DigestRecord] = []
     try readRecords(from: key, to: key + [0], limit: 1, into: &records)
     var value: [UInt8]?

@@ -13,6 +13,18 @@ package struct ExportReader: Sendable {
   struct Entries: Sendable {
     let plain: [UInt8]
     var ranges: [(key: Range<Int>, value: Range<Int>)] = []
+
+    /// The `EntryDigest` of each entry.
+    func digests() -> [Digest] {
+      var batch = EntryDigestBatch()
+      return plain.withUnsafeBytes { plain in
+        for range in ranges {
+          let key = UnsafeRawBufferPointer(rebasing: plain[range.key])
+          batch.add(key: key.bytes, value: UnsafeRawBufferPointer(rebasing: plain[range.value]))
+        }
+        return batch.finish()
+      }
+    }
   }
 
   package typealias Visitor = (_ key: Span<UInt8>, _ value: Span<UInt8>, _ digest: Digest) throws -> Void
@@ -57,7 +69,7 @@ package struct ExportReader: Sendable {
 
   package init(path: String) throws { try self.init(MappedFile(path), path: path) }
 
-  /// Standard input is first copied to a temporary file, because the index comes last.
+  /// Standard input is first copied to a temporary file, because the index comes last. Its header is checked on arrival.
   package init(argument: String) throws {
     guard argument == StandardStream.name else {
       var status = stat()
@@ -68,7 +80,17 @@ package struct ExportReader: Sendable {
       return
     }
     let name = "standard input"
-    try self.init(MappedFile(StandardStream.readInput(), path: name), path: name)
+    var input = try SpooledInput()
+    var header: [UInt8] = []
+    while header.count < ExportFormat.pageBytes, !input.hasEnded,
+      zip(header, ExportFormat.magic).allSatisfy({ $0 == $1 })
+    {
+      try input.copy(upTo: UInt64(ExportFormat.pageBytes))
+      header = try input.spill.bytes(in: 0..<Int(input.count))
+    }
+    _ = try Self.format(of: header, name)
+    while !input.hasEnded { try input.copy(upTo: .max) }
+    try self.init(MappedFile(input.spill.file, path: name), path: name)
   }
 
   package init(_ bytes: any ExportBytes, path: String) throws {
@@ -128,10 +150,8 @@ package struct ExportReader: Sendable {
     (gaps, self.manifest.kind) = (BackupGaps(decoding: String(decoding: text, as: UTF8.self)), kind)
   }
 
-  /// Checks the header and the footer.
-  private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> (
-    ExportFormat.Version, Range<Int>, ExportVersions.Offsets?
-  ) {
+  /// Checks the header.
+  private static func format(of bytes: any ExportBytes, _ path: String) throws -> ExportFormat.Version {
     let page = ExportFormat.pageBytes
     let magic = ExportFormat.magic
     guard bytes.count >= page, try bytes.lend(0..<page, to: { $0.starts(with: magic) }) else {
@@ -142,6 +162,16 @@ package struct ExportReader: Sendable {
       throw FileError(
         .refused, path: path, "export format \(version) is unknown: use the release that wrote it")
     }
+    return format
+  }
+
+  /// Checks the header and the footer.
+  private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> (
+    ExportFormat.Version, Range<Int>, ExportVersions.Offsets?
+  ) {
+    let page = ExportFormat.pageBytes
+    let magic = ExportFormat.magic
+    let format = try Self.format(of: bytes, path)
     let footer = bytes.count - page..<bytes.count
     guard bytes.count >= 3 * page, try bytes.lend(footer, to: { $0.starts(with: magic) }),
       let start = try part(footer, of: bytes, path, { Int(littleEndian: $0.bytes, at: magic.count) }),
@@ -185,8 +215,10 @@ package struct ExportReader: Sendable {
     }
   }
 
+  func verifyChecksum(of block: Block) throws { try Self.part(block.range, of: bytes, path) { _ in } }
+
   func verifyChecksums() throws {
-    for block in blocks.values.joined() { try Self.part(block.range, of: bytes, path) { _ in } }
+    try blocks.values.joined().forEach(verifyChecksum)
     for range in versionSection?.blocks.values.joined().flatMap(\.self) ?? [] {
       try Self.part(range, of: bytes, path) { _ in }
     }
@@ -223,7 +255,6 @@ package struct ExportReader: Sendable {
     _ keyspace: SnapshotManifest.Keyspace, meter: ScanMeter = ScanMeter(), _ visit: Visitor
   ) throws -> MerkleTree {
     var builder = MerkleTreeBuilder()
-    var batch = EntryDigestBatch()
     var lastKey: [UInt8] = []
     var deadlines = DeadlineCursor(of: keyspace.name, in: self)
     let holdsDeadlines = keyspace.name.isHidden
@@ -232,14 +263,7 @@ package struct ExportReader: Sendable {
       let entries = try entries(of: block)
       let plain = entries.plain
       let span = plain.span
-      let digests = plain.withUnsafeBytes { plain in
-        for range in entries.ranges {
-          let key = UnsafeRawBufferPointer(rebasing: plain[range.key])
-          batch.add(key: key.bytes, value: UnsafeRawBufferPointer(rebasing: plain[range.value]))
-        }
-        return batch.finish()
-      }
-      for (range, digest) in zip(entries.ranges, digests) {
+      for (range, digest) in zip(entries.ranges, entries.digests()) {
         let key = span.extracting(range.key)
         let value = span.extracting(range.value)
         if holdsDeadlines, KeyDeadline(bytes: value) == nil { throw malformed(block) }

@@ -1,5 +1,4 @@
 package import StreamDiffCore
-import Synchronization
 
 /// One version of a keyspace in a backup, as the source of a push.
 package protocol BackupContent: SyncSource {
@@ -11,28 +10,61 @@ package protocol BackupContent: SyncSource {
 
 /// One keyspace of an export file, as the source of a push.
 final class ExportSource: BackupContent, DeltaBase {
-  /// A session reads records and values at different places at once.
-  private static let cachedBlocks = 8
+  /// The entries that the exclusions leave.
+  private struct Selection: ~Copyable {
+    let kind: KeyspaceKind
+    let exclusions: Exclusions
+    /// Stays empty without exclusions.
+    var builder: MerkleTreeBuilder = MerkleTreeBuilder()
+    var counted: Int = 0
+
+    mutating func add(_ key: [UInt8], digest: Digest, valueBytes: Int) {
+      guard !ExportSource.excludes(key, kind, exclusions) else { return }
+      if !exclusions.isEmpty { builder.append(key: key, digest: digest, valueBytes: valueBytes) }
+      if kind == .plain || DirectoryKey.isRecord(key) && !DirectoryKey.isDirectory(key.dropLast()) {
+        counted += 1
+      }
+    }
+
+    consuming func finish(of complete: MerkleTree, in entries: ExportEntries) -> Checked {
+      let (isWhole, count) = (exclusions.isEmpty, counted)
+      let reduced = builder.finish()
+      return Checked(entries: entries, tree: isWhole ? complete : reduced, counted: count)
+    }
+  }
+
+  /// A keyspace that has its root.
+  private struct Checked {
+    let entries: ExportEntries
+    let tree: MerkleTree
+    let counted: Int
+    /// The records of the first blocks that had to be hashed.
+    var records: [[DigestRecord]?] = []
+  }
+
+  /// Bounds the memory of `Checked.records` to about 10 MiB.
+  private static let keptRecords: Int = 64 << 10
 
   let kind: KeyspaceKind
-  let tree: MerkleTree
-  let countedEntries: Int
   let pushState: PushState
   let deadlines: (any SyncSource)?
   /// Warns if the export has an older version in place of the newest.
   let warnings: [String]
   private let reader: ExportReader
-  private let blocks: [ExportReader.Block]
   private let exclusions: Exclusions
-  private let cache = Mutex<[(number: Int, entries: ExportReader.Entries)]>([])
+  private let checked: Checked
 
+  var tree: MerkleTree { checked.tree }
+  var countedEntries: Int { checked.counted }
   var isPartial: Bool { reader.manifest.kind == .partialExport }
 
   var readsInAnyOrder: Bool { true }
 
-  /// Verifies the keyspace, so that a damaged file changes nothing on the server. Blocks.
+  /// Checks the checksums and the root of the keyspace, so that a damaged file changes nothing on the server. Blocks.
+  /// - Parameter hashesAll: also hashes the pieces of large files now, and not only when they are read.
   convenience init(
-    _ reader: ExportReader, keyspace name: KeyspaceName, excluding exclusions: Exclusions, meter: ScanMeter
+    _ reader: ExportReader, keyspace name: KeyspaceName, excluding exclusions: Exclusions, meter: ScanMeter,
+    hashesAll: Bool = false
   ) throws {
     guard let keyspace = reader.manifest[name] else {
       let names = reader.manifest.listedKeyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
@@ -40,36 +72,70 @@ final class ExportSource: BackupContent, DeltaBase {
         reader.gaps.warnings(about: "the export", in: name).first ?? "the export has no keyspace \(name)"
       throw FileError(.incomplete, path: reader.path, "\(problem); it has: \(names)")
     }
-    try self.init(reader, keyspace, exclusions, meter)
+    try self.init(reader, keyspace, exclusions, meter, hashesAll: hashesAll)
   }
 
   private init(
     _ reader: ExportReader, _ keyspace: SnapshotManifest.Keyspace, _ exclusions: Exclusions,
-    _ meter: ScanMeter
+    _ meter: ScanMeter, hashesAll: Bool
   ) throws {
     meter.expect(UInt64(keyspace.bytes))
-    var included = MerkleTreeBuilder()
-    var counted = 0
-    let complete = try reader.read(keyspace, meter: meter) { span, value, digest in
-      let key = span.withUnsafeBufferPointer { Array($0) }
-      guard !Self.excludes(key, keyspace.kind, exclusions) else { return }
-      if !exclusions.isEmpty { included.append(key: key, digest: digest, valueBytes: value.count) }
-      if keyspace.kind == .plain || DirectoryKey.isRecord(key) && !DirectoryKey.isDirectory(key.dropLast()) {
-        counted += 1
-      }
-    }
-    let reduced = included.finish()
-    tree = exclusions.isEmpty ? complete : reduced
+    let usesLists: Bool = !hashesAll && keyspace.kind == .directory && !keyspace.hasUnfinishedPush
+    let listed: Checked? = usesLists ? try Self.checkByLists(reader, keyspace, exclusions, meter) : nil
+    checked = try listed ?? Self.checkByValues(reader, keyspace, exclusions, meter)
     kind = keyspace.kind
     pushState = keyspace.hasUnfinishedPush ? .unfinished : .unknown
-    countedEntries = counted
-    blocks = reader.blocks[keyspace.name] ?? []
-    let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
+    let expiring = try keyspace.deadlineKeyspace.map {
+      try ExportSource(reader, $0, exclusions, meter, hashesAll: true)
+    }
     deadlines = expiring?.tree.count == 0 ? nil : expiring
     warnings =
       reader.gaps.affectingRestore(withVersions: false).warnings(about: "the export", in: keyspace.name)
     self.reader = reader
     self.exclusions = exclusions
+  }
+
+  private static func checkByValues(
+    _ reader: ExportReader, _ keyspace: SnapshotManifest.Keyspace, _ exclusions: Exclusions,
+    _ meter: ScanMeter
+  ) throws -> Checked {
+    var selection = Selection(kind: keyspace.kind, exclusions: exclusions)
+    let complete = try reader.read(keyspace, meter: meter) { key, value, digest in
+      selection.add(key.withUnsafeBufferPointer { Array($0) }, digest: digest, valueBytes: value.count)
+    }
+    return selection.finish(of: complete, in: ExportEntries(reader, keyspace))
+  }
+
+  /// Unpacks no block that has only pieces of one file.
+  /// - Returns: `nil` if the files list other pieces than the keyspace has.
+  private static func checkByLists(
+    _ reader: ExportReader, _ keyspace: SnapshotManifest.Keyspace, _ exclusions: Exclusions,
+    _ meter: ScanMeter
+  ) throws -> Checked? {
+    let entries = ExportEntries(reader, keyspace, usesLists: true)
+    var selection = Selection(kind: keyspace.kind, exclusions: exclusions)
+    var builder = MerkleTreeBuilder()
+    var kept: [[DigestRecord]?] = []
+    var hashed: Int = 0
+    var lastKey: [UInt8] = []
+    for (number, block) in entries.blocks.enumerated() {
+      guard KeyOrder.precedes(lastKey, block.firstKey) else { throw reader.malformed(block) }
+      let listed: [DigestRecord]? = try entries.listedRecords(ofBlock: number)
+      let records: [DigestRecord] = try listed ?? entries.hashedRecords(ofBlock: number)
+      if listed == nil { hashed += records.count } else { try reader.verifyChecksum(of: block) }
+      if hashed <= keptRecords { kept.append(listed == nil ? records : nil) }
+      for record in records {
+        builder.append(key: record.key, digest: record.digest, valueBytes: record.valueBytes)
+        selection.add(record.key, digest: record.digest, valueBytes: record.valueBytes)
+      }
+      lastKey = records.last?.key ?? block.firstKey
+      meter.advance(UInt64(records.reduce(0) { $0 + $1.key.count + $1.valueBytes }))
+    }
+    let complete = builder.finish()
+    guard complete.position == keyspace.position else { return nil }
+    var checked = selection.finish(of: complete, in: entries)
+    checked.records = kept
+    return checked
   }
 
   func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter { sorter(of: kind, rules) }
@@ -79,59 +145,20 @@ final class ExportSource: BackupContent, DeltaBase {
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws
   {
-    var hash = SHA256()
+    guard limit > 0 else { return }
     let start = records.count
-    try scan(from: lower) { key, value in
-      guard records.count - start < limit, upper.map({ KeyOrder.precedes(key, $0) }) ?? true else {
-        return false
-      }
-      guard !Self.excludes(key, kind, exclusions) else { return true }
-      let digest = EntryDigest.of(key: key, value: value, using: &hash)
-      records.append(DigestRecord(key: key, digest: digest, valueBytes: value.count))
-      return true
+    try checked.entries.scan(from: lower, to: upper, known: checked.records) { record in
+      if !Self.excludes(record.key, kind, exclusions) { records.append(record) }
+      return records.count - start < limit
     }
   }
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    var values = [[UInt8]?](repeating: nil, count: keys.count)
-    // In key order, each block is decompressed once.
-    for index in keys.indices.sorted(by: { KeyOrder.precedes(keys[$0], keys[$1]) }) {
-      try scan(from: keys[index]) { key, value in
-        if key == keys[index] { values[index] = value }
-        return false
-      }
-    }
-    for (index, value) in values.enumerated() {
-      guard let value else {
-        throw SyncLocalError(.sourceChanged, "\(reader.path) lacks \(printable(keys[index]))")
-      }
-      try visit(index, value.span.bytes)
-    }
+    try checked.entries.readValues(of: keys, visit)
   }
 
   static func excludes(_ key: [UInt8], _ kind: KeyspaceKind, _ exclusions: Exclusions) -> Bool {
     !exclusions.isEmpty && exclusions.contains(kind == .directory ? DirectoryKey.path(of: key) : key[...])
-  }
-
-  private func scan(from lower: [UInt8], while visit: (_ key: [UInt8], _ value: [UInt8]) -> Bool) throws {
-    let first = max(0, blocks.partitioningIndex { KeyOrder.precedes(lower, $0.firstKey) } - 1)
-    for number in first..<blocks.count {
-      let entries = try entries(ofBlock: number)
-      let start = entries.ranges.partitioningIndex { !entries.plain[$0.key].lexicographicallyPrecedes(lower) }
-      for range in entries.ranges[start...] {
-        guard visit(Array(entries.plain[range.key]), Array(entries.plain[range.value])) else { return }
-      }
-    }
-  }
-
-  private func entries(ofBlock number: Int) throws -> ExportReader.Entries {
-    if let cached = cache.withLock({ $0.last { $0.number == number } }) { return cached.entries }
-    let entries = try reader.entries(of: blocks[number])
-    cache.withLock { cache in
-      cache.append((number, entries))
-      if cache.count > Self.cachedBlocks { cache.removeFirst() }
-    }
-    return entries
   }
 }
 

@@ -153,7 +153,8 @@ extension ExportReader {
   }
 
   private func verifyVersions(of name: KeyspaceName, _ meter: ScanMeter) throws {
-    var content = ChangedContent(try ExportSource(self, keyspace: name, excluding: .none, meter: meter))
+    var content = ChangedContent(
+      try ExportSource(self, keyspace: name, excluding: .none, meter: meter, hashesAll: true))
     var hasher = SHA256()
     for (offset, version) in (histories[name]?.older ?? []).enumerated().reversed() {
       var changes: [DigestChange] = []

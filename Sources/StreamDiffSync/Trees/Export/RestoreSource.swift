@@ -14,7 +14,7 @@ package protocol RestoreSource: Sendable {
   var histories: [KeyspaceName: TaggedHistory] { get }
   /// The keyspaces that were versioned at the time of the backup.
   var versionedKeyspaces: [KeyspaceName] { get }
-  /// Whether `readBatches` passes one batch in key order. Otherwise pieces come as they were stored, in file order.
+  /// Whether `readBatches` passes large batches, each in key order. Otherwise pieces come as they were stored, in file order.
   var isInKeyOrder: Bool { get }
 
   /// Passes the changes that turn the next version into the one at this offset in `TaggedHistory.older`.
@@ -62,9 +62,20 @@ package protocol VersionBackup: RestoreSource {
 
   /// The newest version of one of `manifest.keyspaces`.
   func content(of name: KeyspaceName, meter: ScanMeter) async throws -> any SyncSource & DeltaBase
+
+  /// The same version, if the backup can read single entries without checking its root.
+  func entries(of name: KeyspaceName) -> ExportEntries?
+}
+
+extension VersionBackup {
+  package func entries(of name: KeyspaceName) -> ExportEntries? { nil }
 }
 
 extension ExportReader: VersionBackup {
+  package func entries(of name: KeyspaceName) -> ExportEntries? {
+    manifest[name].map { ExportEntries(self, $0) }
+  }
+
   package func content(of name: KeyspaceName, meter: ScanMeter) async throws -> any SyncSource & DeltaBase {
     try await FileThreads.run { () throws in
       try ExportSource(self, keyspace: name, excluding: .none, meter: meter)

@@ -69,36 +69,9 @@ package struct LayeredSource: SyncSource, DeltaBase {
   package func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws {
-    var room = limit
-    var start: [UInt8]? = lower
-    while room > 0, let lower = start {
-      let size = max(room, Self.leastPage)
-      var below: [DigestRecord] = []
-      try base.readRecords(from: lower, to: upper, limit: size, into: &below)
-      // Both sides are complete only up to the end of the first page that is full.
-      start = below.count < size ? nil : below.last.map { $0.key + [0] }
-      let changes = try layer.changes(from: lower, to: start ?? upper, limit: size)
-      if changes.count == size, let last = changes.last {
-        start = last.key + [0]
-        below.removeAll { KeyOrder.precedes(last.key, $0.key) }
-      }
-      let merged = Self.merge(changes, over: below).prefix(room)
-      records += merged
-      room -= merged.count
+    try layer.readRecords(from: lower, to: upper, limit: limit, into: &records, leastPage: Self.leastPage) {
+      try base.readRecords(from: $0, to: $1, limit: $2, into: &$3)
     }
-  }
-
-  private static func merge(_ changes: [ChangeLayer.Change], over below: [DigestRecord]) -> [DigestRecord] {
-    var merged: [DigestRecord] = []
-    var rest = below[...]
-    for change in changes {
-      while let next = rest.first, !KeyOrder.precedes(change.key, next.key) {
-        if next.key != change.key { merged.append(next) }
-        rest.removeFirst()
-      }
-      if let record = change.record { merged.append(record) }
-    }
-    return merged + rest
   }
 
   package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
@@ -220,5 +193,45 @@ package struct LayeredSource: SyncSource, DeltaBase {
 extension LayeredSource: DigestReader {
   package func disagreement(from lower: [UInt8]) -> any Error {
     SyncLocalError(.sourceChanged, "the base of a layer has changed after \(printable(lower))")
+  }
+}
+
+extension ChangeLayer {
+  /// Reads the records of some base with this layer's changes.
+  /// - Parameter leastPage: the records that one read of the base fetches at least.
+  func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord], leastPage: Int,
+    over base: (_ lower: [UInt8], _ upper: [UInt8]?, _ limit: Int, inout [DigestRecord]) throws -> Void
+  ) throws {
+    var room = limit
+    var start: [UInt8]? = lower
+    while room > 0, let lower = start {
+      let size = max(room, leastPage)
+      var below: [DigestRecord] = []
+      try base(lower, upper, size, &below)
+      // Both sides are complete only up to the end of the first page that is full.
+      start = below.count < size ? nil : below.last.map { $0.key + [0] }
+      let changes = try self.changes(from: lower, to: start ?? upper, limit: size)
+      if changes.count == size, let last = changes.last {
+        start = last.key + [0]
+        below.removeAll { KeyOrder.precedes(last.key, $0.key) }
+      }
+      let merged = Self.merge(changes, over: below).prefix(room)
+      records += merged
+      room -= merged.count
+    }
+  }
+
+  private static func merge(_ changes: [Change], over below: [DigestRecord]) -> [DigestRecord] {
+    var merged: [DigestRecord] = []
+    var rest = below[...]
+    for change in changes {
+      while let next = rest.first, !KeyOrder.precedes(change.key, next.key) {
+        if next.key != change.key { merged.append(next) }
+        rest.removeFirst()
+      }
+      if let record = change.record { merged.append(record) }
+    }
+    return merged + rest
   }
 }

@@ -27,20 +27,28 @@ struct EntryFile: Sendable {
   func read() async throws -> Content { try await retryWhileChanging { try await readOnce() } }
 
   private func readOnce() async throws -> Content {
-    let file = try await FileThreads.run { () throws(FileError) in try Self.open(path) }
+    let lines = try await FileThreads.run { () throws -> LineBlocks in
+      let input: SpooledInput? = path == StandardStream.name ? try SpooledInput() : nil
+      return LineBlocks(
+        try input?.spill.file ?? Self.open(path), from: input, path: path, blockBytes: bounds.blockBytes)
+    }
+    let file: OpenFile = lines.file
     let before = FileStamp(try file.status(path: path))
-    let lines = LineBlocks(file, path: path, blockBytes: bounds.blockBytes)
+    func checkUnchanged() throws {
+      guard path != StandardStream.name else { return }
+      guard before == FileStamp(try file.status(path: path)) else { throw changed }
+    }
     meter.expect(before.size)
     let runs: [Run]
     do {
       runs = try await sortedRuns(lines)
     } catch var error as FileError where error.code == .malformed || error.code == .tooLarge {
       // The error may be that of a line which is still being written.
-      guard before == FileStamp(try file.status(path: path)) else { throw changed }
+      try checkUnchanged()
       if let advice = await FileThreads.run({ advice(for: file) }) { error.detail += ". \(advice)" }
       throw error
     }
-    guard before == FileStamp(try file.status(path: path)) else { throw changed }
+    try checkUnchanged()
     let entries = try await FileThreads.run { () throws(FileError) in
       try SortedEntries(merging: runs, in: bounds.directory)
     }
@@ -78,7 +86,6 @@ struct EntryFile: Sendable {
   }
 
   static func open(_ path: String) throws(FileError) -> OpenFile {
-    if path == StandardStream.name { return try StandardStream.readInput() }
     let descriptor = Glibc.open(PathText.cString(path), O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     guard descriptor >= 0 else { throw .system("open", path: path) }
     let file = OpenFile(owning: descriptor)
@@ -90,6 +97,8 @@ struct EntryFile: Sendable {
 
   private func sort(_ lines: LineBlocks, _ empty: RunSorter) throws(FileError) -> [Run] {
     var sorter = empty
+    // After a failure, the other threads must not wait for further input.
+    defer { lines.stop() }
     while let block = try lines.next() {
       let failure = block.bytes.withUnsafeBytes { bytes -> FileError? in
         do throws(FileError) {
@@ -99,10 +108,7 @@ struct EntryFile: Sendable {
           return error
         }
       }
-      if let failure {
-        lines.stop()
-        throw failure
-      }
+      if let failure { throw failure }
       meter.advance(UInt64(block.bytes.count))
     }
     try sorter.spill()
@@ -156,59 +162,81 @@ private final class LineBlocks: Sendable {
   /// What the parsing threads have found; see `EntryFile.Content`.
   let parsed = Atomic(0)
   let isCut = Atomic(false)
-  private let file: OpenFile
+  let file: OpenFile
   private let blockBytes: Int
-  private let state = Mutex(State())
+  private let isStopped: Atomic<Bool> = Atomic(false)
+  private let state: Mutex<State>
 
   private struct State {
+    /// Set if it fills the file.
+    var input: SpooledInput?
     var offset: UInt64 = 0
     /// The beginning of a line whose end the last block did not have.
     var carried: [UInt8] = []
-    var isDone = false
   }
 
-  init(_ file: OpenFile, path: String, blockBytes: Int) {
+  init(_ file: OpenFile, from input: SpooledInput?, path: String, blockBytes: Int) {
     (self.file, self.path, self.blockBytes) = (file, path, blockBytes)
+    state = Mutex(State(input: input))
   }
 
   /// - Returns: complete lines and the offset of the first; nil at the end of the file.
   func next() throws(FileError) -> (bytes: [UInt8], offset: UInt64)? {
     try state.withLock { state throws(FileError) in
-      guard !state.isDone else { return nil }
       let offset = state.offset - UInt64(state.carried.count)
-      let held = state.carried.count
-      var bytes = [UInt8](repeating: 0, count: held + blockBytes)
-      bytes.replaceSubrange(..<held, with: state.carried)
-      let result = bytes.withUnsafeMutableBytes { room -> Result<Int, FileError> in
+      var bytes = exchange(&state.carried, with: [])
+      let held = bytes.count
+      while !isStopped.load(ordering: .relaxed) {
+        let start = bytes.count
         do throws(FileError) {
-          return .success(
-            try file.read(
-              into: UnsafeMutableRawBufferPointer(rebasing: room[held...]), at: state.offset, path: path))
+          if try read(upTo: held + blockBytes, into: &bytes, &state) {
+            stop()
+            return bytes.isEmpty ? nil : (bytes, offset)
+          }
+          if let end = bytes[start...].lastIndex(of: 0x0a) {
+            state.carried = Array(bytes[(end + 1)...])
+            bytes.removeSubrange((end + 1)...)
+            return (bytes, offset)
+          }
+          guard bytes.count < held + blockBytes else {
+            let number = try self.number(ofLineAt: offset)
+            throw FileError(.tooLarge, path: path, "line \(number) is longer than \(blockBytes) bytes")
+          }
         } catch {
-          return .failure(error)
+          // Another thread would continue within the line, and report errors of its fragments.
+          stop()
+          throw error
         }
       }
-      let count = try result.get()
-      bytes.removeLast(blockBytes - count)
-      state.offset += UInt64(count)
-      if count < blockBytes {
-        (state.isDone, state.carried) = (true, [])
-        return bytes.isEmpty ? nil : (bytes, offset)
-      }
-      guard let end = bytes.lastIndex(of: 0x0a) else {
-        // Another thread would continue within the line, and report errors of its fragments.
-        state.isDone = true
-        let number = try self.number(ofLineAt: offset)
-        throw FileError(.tooLarge, path: path, "line \(number) is longer than \(blockBytes) bytes")
-      }
-      state.carried = Array(bytes[(end + 1)...])
-      bytes.removeSubrange((end + 1)...)
-      return (bytes, offset)
+      return nil
     }
   }
 
-  /// Returns no more blocks, because one thread has failed.
-  func stop() { state.withLock { $0.isDone = true } }
+  /// Extends `bytes` to `size`, or by less while standard input is slow.
+  /// - Returns: whether the input has ended.
+  private func read(upTo size: Int, into bytes: inout [UInt8], _ state: inout State) throws(FileError) -> Bool
+  {
+    let (start, offset) = (bytes.count, state.offset)
+    try state.input?.copy(upTo: offset + UInt64(size - start))
+    let wanted: Int = state.input.map { Int($0.count - offset) } ?? size - start
+    bytes.append(contentsOf: repeatElement(0, count: wanted))
+    let result = bytes.withUnsafeMutableBytes { room -> Result<Int, FileError> in
+      do throws(FileError) {
+        return .success(
+          try file.read(into: UnsafeMutableRawBufferPointer(rebasing: room[start...]), at: offset, path: path)
+        )
+      } catch {
+        return .failure(error)
+      }
+    }
+    let count = try result.get()
+    bytes.removeLast(wanted - count)
+    state.offset += UInt64(count)
+    return state.input?.hasEnded ?? (count < wanted)
+  }
+
+  /// Returns no more blocks.
+  func stop() { isStopped.store(true, ordering: .relaxed) }
 
   /// Finds the number of a line, from 1, for an error message. Reads the file again up to `offset`.
   func number(ofLineAt offset: UInt64) throws(FileError) -> Int {

@@ -27,6 +27,9 @@ package struct InputDiagnosis {
     if let compressor = Self.compressors.first(where: { head.starts(with: $0.magic) }) {
       kind = "\(compressor.name) data"
       remedy = pipe("\(compressor.command) FILE")
+    } else if head.starts(with: ExportFormat.magic) {
+      kind = "an export"
+      remedy = "save it to a file and push that without --key"
     } else if let encoding = Self.wideEncoding(of: head) {
       kind = "\(encoding) text"
       remedy = pipe("iconv -f \(encoding) -t UTF-8 FILE")
