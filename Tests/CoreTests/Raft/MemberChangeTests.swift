@@ -32,6 +32,8 @@ struct MemberChangeTests {
       ("vll", .promote(nodes(2, 3)), "snn", "vvv"),
       ("vvl", .promote(nodes(3)), "vvv", "vvv"),
       ("vvvl", .promote(nodes(1, 4)), "vvvv", "vvvv"),
+      ("vvv", .demote(nodes(2)), "vlv", "vlv"),
+      ("vlv", .demote(nodes(2, 3)), "vll", "vll"),
       ("vvvl", .remove(nodes(4)), "vvv", "vvv"),
       ("vvv", .remove(nodes(1)), "-vv", "-vv"),
       ("vvvvvl", .remove(nodes(4, 5)), "sssvvl", "vvv--l"),
@@ -53,6 +55,8 @@ struct MemberChangeTests {
     arguments: [
       ("vv", .promote(nodes(3)), .invalid, "node 3"),
       ("vvl", .remove(nodes(1, 2)), .invalid, "votes"),
+      ("vv", .demote(nodes(3)), .invalid, "node 3"),
+      ("vvl", .demote(nodes(1, 2)), .unsafe, "votes"),
       ("snn", .add([member(4)]), .unavailable, "again"),
       (
         "vv", .add([GroupMember(node: NodeID(2), directory: Group.directory(9), address: "other:1")]),

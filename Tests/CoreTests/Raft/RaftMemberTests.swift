@@ -117,6 +117,22 @@ struct RaftMemberTests {
     #expect(leader.status.role == .leader)
   }
 
+  @Test("a leader whose demotion is committed steps down, and stands for no election")
+  func demotedLeader() throws {
+    var leader = Self.leader(3)
+    _ = try leader.core?.propose(Group.members(1, 2, 3), now: .zero)
+    leader.work()
+    leader.acknowledge(2, from: 2)
+    let next = try #require(try Group.members(1, 2, 3).list(after: .demote([NodeID(1)])))
+    _ = try leader.core?.propose(next, now: .zero)
+    leader.work()
+    for peer in [2, 3] as [UInt64] { leader.acknowledge(3, from: peer) }
+    leader.work()
+    leader.lead(until: .seconds(5), answeredBy: [2, 3])
+    #expect(leader.status.role == .follower)
+    #expect(leader.core?.deadline == nil)
+  }
+
   @Test("a transfer ends when its target has no vote any more")
   func lostTarget() throws {
     var leader = Self.leader(2)

@@ -2,7 +2,9 @@ import StreamDiffCore
 
 extension EntryPoints {
   /// `roles.conf`, which operators write, the identities that nodes forward, pasted tokens, and the variables that name a proxy.
-  static let access = [rolesFile, forwardedIdentity, accessToken, proxyVariables, addressList, tokenRecord]
+  static let access = [
+    rolesFile, forwardedIdentity, accessToken, proxyVariables, addressList, tokenRecord, memberKeys,
+  ]
 
   static let accessToken = EntryPoint(
     "access-token", shape: .lines,

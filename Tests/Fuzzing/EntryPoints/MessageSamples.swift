@@ -142,7 +142,9 @@ enum MessageSamples {
     (verification.entry, verification.root) = (EntryID(LogIndex(39), term: Term(3)), digest)
     verification.members = [.init(nodeID: NodeID(1), address: "h:1", root: digest, state: "leader")]
     let new = [PeerAddress(node: NodeID(4), address: "h:4"), PeerAddress(node: NodeID(2), address: "h:2")]
-    let changes: [ChangeMembersRequest] = [.add(new), .promote(new.map(\.node)), .remove([NodeID(1)])]
+    let changes: [ChangeMembersRequest] = [
+      .add(new), .promote(new.map(\.node)), .demote([NodeID(2)]), .remove([NodeID(1)]),
+    ]
     var scrub = ScrubResponse()
     (scrub.nodeID, scrub.entries, scrub.bytes, scrub.damageCount) = (NodeID(1), 2, 3, 4)
     scrub.damages = [.init(keyspace: "k", key: [5], detail: "d")]
@@ -153,6 +155,7 @@ enum MessageSamples {
       MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), dryRun, DropKeyspaceRequest(),
       DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
       scrub, heal, HealRequest(keyspace: "k", values: [.init(position: 1, bytes: [2])]),
+      ChangeMembersResponse(),
     ] + changes
   }()
 

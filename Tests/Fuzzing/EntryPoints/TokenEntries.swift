@@ -1,6 +1,13 @@
 import StreamDiffCore
 
 extension EntryPoints {
+  /// The file `member-keys`, and the group's record of barred keys.
+  static let memberKeys = EntryPoint("member-keys", seeds: { [[], Array(0..<64)] }) { input, seen in
+    guard let keys = MemberKeys(decoding: input) else { return seen.note("malformed") }
+    seen.note(count: input.count)
+    try require(keys.encode() == input, "a list has two encodings")
+  }
+
   /// A value in the reserved keyspace, which any writer can set through a member of release 0.6.0.
   static let tokenRecord = EntryPoint(
     "token-record", shape: .lines,

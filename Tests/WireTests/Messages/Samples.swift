@@ -121,6 +121,7 @@ enum Samples {
       PeerAddress(node: NodeID(4), address: "h:4"), PeerAddress(node: NodeID(2), address: "h:2"),
     ]),
     ChangeMembersRequest.promote([NodeID(4), NodeID(2)]), ChangeMembersRequest.remove([NodeID(1)]),
+    ChangeMembersRequest.demote([NodeID(3)]), ChangeMembersResponse(),
     ScrubRequest(), scrub, ScrubResponse(), compaction, healing, HealResponse(), HealRequest(keyspace: "a"),
     HealRequest(values: [.init(position: 3, bytes: [0, 255]), .init(position: 0, bytes: [])]),
     cutover, dryRun, MigrationStatus(of: .default), DropKeyspaceRequest(),

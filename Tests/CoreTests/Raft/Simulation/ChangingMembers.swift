@@ -177,7 +177,9 @@ extension SimulatedGroup {
     switch Int.random(in: 0..<4, using: &random) {
     case 0: return spares.isEmpty ? nil : .add(some(spares).map(Self.member))
     case 1, 2: return learners.isEmpty ? nil : .promote(some(learners))
-    default: return .remove(some(group.members.map(\.node)))
+    default:
+      let chosen = some(group.members.map(\.node))
+      return group.version % 4 == 3 ? .demote(chosen) : .remove(chosen)
     }
   }
 
