@@ -15,6 +15,8 @@ struct ReplicaAlarms {
   func report(to report: inout StatusReport) {
     addOwn(to: &report)
     if replica.isLastCopy { add(replica.store.knownDamage, to: &report) }
+    // The fence has an alarm of its own. Advice about quorums and lost members would keep a superseded group alive.
+    guard !replica.isFenced else { return }
     if status.leader == .none {
       report.alarm(
         .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
@@ -24,12 +26,13 @@ struct ReplicaAlarms {
     for keyspace in status.keyspaces where !keyspace.damage.isEmpty {
       report.alarm(
         .critical, "keyspace \(keyspace.name) cannot be compared: \(keyspace.damage)",
-        remedy: "List the damage with `streamdiff verify --deep`.", keyspace: keyspace.name)
+        remedy: "List the damage with `streamdiff verify --deep`.", keyspace: keyspace.name,
+        topic: .own("root of \(keyspace.name)"))
     }
     if let snapshots = status.snapshots, snapshots.breaker != "closed" {
       report.alarm(
         .warning, "snapshots are failing: \(snapshots.waiting)",
-        remedy: "Remove the cause, then run `streamdiff snapshot reset`.")
+        remedy: "Remove the cause, then run `streamdiff snapshot reset`.", topic: .own("snapshots"))
     }
   }
 
@@ -44,7 +47,8 @@ struct ReplicaAlarms {
         .critical, alarm,
         remedy: !health.isWithdrawn
           ? "Compare the members with `streamdiff verify --group`, and list damage with `streamdiff verify --deep`."
-          : "Remove the cause. The member keeps trying to repair itself.")
+          : "Remove the cause. The member keeps trying to repair itself.",
+        topic: .own("state"))
     }
     if health.isWithdrawn {
       report.alarm(
@@ -56,10 +60,12 @@ struct ReplicaAlarms {
         remedy: replica.stuckKeyspace.map {
           "Heal keyspace \($0) with `streamdiff push --repair`, or drop it."
         }
-          ?? "Stop the server and run `streamdiff check` on its data directory.")
+          ?? "Stop the server and run `streamdiff check` on its data directory.",
+        topic: .own("halt"))
     } else if let reason = replica.readOnly {
       report.alarm(
-        .critical, reason.detail, remedy: "Add disk space, or delete data and run `streamdiff compact`.")
+        .critical, reason.detail, remedy: "Add disk space, or delete data and run `streamdiff compact`.",
+        topic: .own("space"))
     }
   }
 
@@ -76,15 +82,15 @@ struct ReplicaAlarms {
           + (versions.isEmpty ? "" : ",\(versions)"),
         remedy:
           "To heal it, \(DamagedFile.remedy(in: keyspace)), or remove the files and the versions that have them.",
-        keyspace: keyspace.description)
+        keyspace: keyspace.description, topic: .own("files of \(keyspace)"))
     }
     // The error of a missing pack has no offset. Putting that back is a remedy of its own.
     if let pack = damage.packs.first(where: { damage.files.isEmpty || $0.offset == nil }) {
       report.alarm(
         .critical, "a pack is damaged: \(StorageError(pack.code, path: pack.path, pack.detail))",
         remedy:
-          "Put the pack back, or list its files with `streamdiff verify --deep` and heal them with `streamdiff push --repair`."
-      )
+          "Put the pack back, or list its files with `streamdiff verify --deep` and heal them with `streamdiff push --repair`.",
+        topic: .own("packs"))
     }
   }
 
@@ -98,18 +104,23 @@ struct ReplicaAlarms {
     let number = member.nodeID.rawValue
     let condition = PeerStatus.Condition(rawValue: member.state)
     if member.isUnreachable {
-      report.alarm(.unreachable(member.nodeID, at: member.address, hasQuorum: hasQuorum))
+      report.alarm(
+        .unreachable(member.nodeID, at: member.address, hasQuorum: hasQuorum),
+        topic: .group("contact with \(number)"))
     } else if condition == .full {
       report.alarm(
-        .warning, "node \(number) is out of disk space", remedy: "Add disk space on \(member.address).")
+        .warning, "node \(number) is out of disk space", remedy: "Add disk space on \(member.address).",
+        topic: .leader("space of \(number)"))
     } else if condition == .needsCopy {
       report.alarm(
         .warning, "node \(number) is repairing its state",
-        remedy: "If this lasts, run `streamdiff status --server \(member.address)` for the reason.")
+        remedy: "If this lasts, run `streamdiff status --server \(member.address)` for the reason.",
+        topic: .leader("repair of \(number)"))
     } else if member.lagTime > Self.toleratedLag {
       report.alarm(
         .warning, "node \(number) is \(Int(member.lagTime.seconds)) s behind the leader",
-        remedy: "Check its disk, and its link with `streamdiff status --sessions`.")
+        remedy: "Check its disk, and its link with `streamdiff status --sessions`.",
+        topic: .leader("lag of \(number)"))
     }
   }
 }
