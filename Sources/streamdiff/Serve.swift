@@ -320,6 +320,9 @@ struct Serve: AsyncParsableCommand {
       let (directory, setup) = try locate()
       if let setup, let owner = SystemUser(ownerOf: directory), geteuid() == 0, owner.id != 0 {
         // A server that ran as root could read the CA's key, and would leave files that its own user cannot write.
+        if try DataDirectory.use(of: directory) == .reserved {
+          lchown("\(directory)/\(DataDirectory.lockName)", owner.id, owner.group)
+        }
         try owner.restartCommand(needing: setup.keyPath)
       }
       let address =

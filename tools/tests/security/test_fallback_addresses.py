@@ -12,6 +12,7 @@ from initialized_server import InitializedServer, command
 from invited_member import force_new_group
 from local_files import write_tree
 from streamdiff_tools import ROOT, Server, free_port, wait_until
+from token_group import key_flags
 
 
 @pytest.fixture(autouse=True)
@@ -109,7 +110,8 @@ def test_a_machine_follows_the_other_members_and_returns_to_a_restore(first, tmp
 def test_a_machine_keeps_its_group_while_an_empty_server_has_the_first_address(first, tmp_path):
     token = first.invite("site")["token"]
     publish(first, "one")
-    empty = with_setup_of(first, tmp_path / "empty", first.port)
+    empty = Server(tmp_path / "empty", *key_flags(first.setup))
+    empty.port = first.port
     with joining(first, 2) as second:
         with Machine(tmp_path, token) as machine:
             first.operate("member", "add", f"2={second.address}", "--promote")

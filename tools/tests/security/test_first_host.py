@@ -88,10 +88,11 @@ def test_an_invitation_that_nobody_used_names_the_ways_out(running, tmp_path):
         pass
     lose_disk(first)
     first.start()
-    assert "node 1 waits" in first.log_text() and f"remove {first.setup}/invitations" in first.log_text()
+    assert "node 1 waits" in first.log_text() and "`streamdiff init --empty`" in first.log_text()
 
     first.stop()
-    invitations = (first.setup / "invitations").rename(tmp_path / "invitations")
+    invitations = shutil.copytree(first.setup / "invitations", tmp_path / "invitations")
+    command("init", "--empty", "--setup", first.setup)
     first.start()
     first.operate("put", "key", "other")
 

@@ -287,6 +287,7 @@ def test_a_stored_token_and_setup_of_format_1_still_work(tmp_path, monkeypatch):
         archive.extractall(tmp_path)
     listed = json.loads(command("invite", "--list", "--json", "--setup", tmp_path / "setup").stdout)["tokens"]
     assert [(each["label"], each["state"]) for each in listed] == [("revoked", "revoked"), ("valid", "valid")]
+    command("init", "--empty", "--setup", tmp_path / "setup", "--data-dir", tmp_path / "data")
     with Server(tmp_path / "data", "--setup", str(tmp_path / "setup")) as server:
         for name, code in [("valid", 0), ("revoked", 5)]:
             command("status", "--token-file", tmp_path / f"{name}.token", "--server", server.address, code=code)
