@@ -6,7 +6,7 @@ extension EntryPoints {
   static let core = [
     operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
     versionRecords, versionLog, deadlineLog,
-    migrationJournal, scrubCheckpoint,
+    migrationJournal, scrubCheckpoint, succession,
   ]
 
   /// The input gets a valid checksum, so that mutations reach the parser.
@@ -18,6 +18,30 @@ extension EntryPoints {
     seen.note(count: decoded.addresses.count)
     try require(!decoded.addresses.isEmpty, "an override without addresses")
     try require(decoded.encode() == file, "an override changes when it is encoded")
+  }
+
+  static let succession = EntryPoint("succession", seeds: { [forcedSuccession.encode()] }) { input, seen in
+    guard let decoded = GroupSuccession(decoding: input) else { return seen.note("malformed") }
+    seen.note(count: decoded.records.count)
+    try require(GroupSuccession(text: decoded.text) != nil, "a client cannot read what it is told")
+    var merged = forcedSuccession
+    merged.merge(decoded, keeping: GroupID(high: 1, low: 1))
+    try require(GroupSuccession(decoding: merged.encode()) == merged, "a member cannot read what it saves")
+    for record in merged.records {
+      let count = merged.entries(onlyIn: record.group, last: .maximum, epochs: EpochHistory([:]))
+      seen.note(count: count.nonzeroBitCount)
+    }
+  }
+
+  private static var forcedSuccession: GroupSuccession {
+    let member = GroupMember(node: NodeID(1), directory: DirectoryID(high: 2, low: 1), address: "a:1")
+    let former = GroupMembers(group: GroupID(high: 1, low: 1), members: [member])
+    let plan = try? ForcePlan(
+      naming: former.group, by: member.directory, in: former, saved: GroupSuccession(), answers: [],
+      isInPlace: true, time: 1000)
+    let next = GroupMembers(group: GroupID(high: 1, low: 2), version: 1, members: [member])
+    let last = EntryID(LogIndex(9), term: Term(2))
+    return plan?.succession(forming: next, after: last, start: LogIndex(900)) ?? GroupSuccession()
   }
 
   static let scrubCheckpoint = EntryPoint(

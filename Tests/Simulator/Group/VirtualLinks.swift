@@ -18,6 +18,7 @@ final class VirtualLinks: PeerLinks {
     var group: GroupMembers?
     var wait: Wait?
     var isWaiting = false
+    var isFenced = false
   }
 
   private let disk: VirtualDisk
@@ -49,6 +50,11 @@ final class VirtualLinks: PeerLinks {
   func takeGroup() -> GroupMembers? { content.withLock { $0.group.take() } }
 
   var missing: [NodeID] { [] }
+
+  var isFenced: Bool {
+    get { content.withLock { $0.isFenced } }
+    set { content.withLock { $0.isFenced = newValue } }
+  }
 
   func speak(for replica: HeartbeatRepeater?) {
     let now = clock.now

@@ -111,6 +111,8 @@ package struct MemberFence: Sendable {
 
   /// Takes the committed members, with the addresses in use.
   package mutating func follow(_ members: GroupMembers) {
+    // A survivor may replay the lists of its former group.
+    guard members.group == group else { return }
     self.members = members
     succession.note(members)
     review()
@@ -231,12 +233,13 @@ extension GroupSuccession {
         // The survivor's last entries may never have been committed. A later leader has replaced them then.
         let replaced = epochs.epochs.first { $0.term > fork.last.term }?.start.rawValue ?? .max
         let shared = LogIndex(min(fork.last.index.rawValue, max(replaced, 1) - 1))
-        return count + (end - min(end, shared))
+        return count &+ (end - min(end, shared))
       }
       guard let forcing = record.forcing else { break }
       // The log stays where it is if the disk had no room to skip the gap.
       let start = end >= forcing.start ? forcing.start : min(end, forcing.last.index)
-      count += end - start
+      // The numbers come from peers.
+      count &+= end - start
       end = forcing.last.index
     }
     return count
