@@ -120,6 +120,7 @@ struct MirrorCommand: AsyncParsableCommand {
   private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
     options.acceptsLoss = acceptLoss
+    for client in [source, target] where acceptLoss { client.groupMemory?.setLossPolicy(.accept) }
     options.isAtomic = atomic
     options.scope = scope
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion

@@ -141,6 +141,7 @@ struct PullRunner: Sendable {
     var snapshot = SnapshotReadOptions()
     snapshot.at = pinned
     let result = try await reporting(over: connection.client(), about: location) { client, reporter in
+      client.groupMemory?.setLossPolicy(options.lossPolicy)
       func pull(from source: ServerSource) async throws -> PullResult {
         try await PullDriver(source, to: location, options, observer, reporter: reporter).pull()
       }
@@ -174,6 +175,7 @@ struct PullRunner: Sendable {
     }
     try await reporting(over: waitingForCredentials { try connection.client() }, about: location) {
       client, reporter in
+      client.groupMemory?.setLossPolicy(options.lossPolicy)
       following.heartbeats = interval.map { ($0, reporter) }
       let takesNewest = pinned == VersionChoice.newestName
       let source = ServerSource(

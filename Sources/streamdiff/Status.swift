@@ -73,7 +73,8 @@ struct Status: AsyncParsableCommand {
 
   func run() async throws {
     if let target { return try await showChannels(target, on: .forVerb(server, or: repositorySettings)) }
-    let connection = try Connection(server)
+    var connection = try Connection(server)
+    connection.inspectsServer = forgetRepository == nil
     do {
       let client = try await open(connection)
       if let forgetRepository { try await client.repositoryBackup(named: forgetRepository).forget() }

@@ -92,6 +92,20 @@ package final class AddressBook: Sendable {
     rpc.onNewAddresses { [weak self] in self?.learn($0, from: server, requiring: group) }
   }
 
+  /// Takes the list that a fenced member gives for its successor, unless the client knows that of a group which still serves.
+  func learn(successor text: String, from server: ServerAddress, knowing known: GroupSuccession) {
+    guard let list = AddressList(text: text)?.filter({ Self.isUsable($0, namedBy: server) }),
+      known.successor(of: list.group) == nil
+    else { return }
+    state.withLock { state in
+      if let own = state.list, !own.addresses.isEmpty, known.successor(of: own.group) == nil { return }
+      // An announced address may lead to the successor too.
+      let merged = list.adding(state.list?.addresses ?? [])
+      state.list = merged
+      state.saving = save(merged, in: store, after: state.saving)
+    }
+  }
+
   /// Asks the token's addresses until one serves again. Otherwise the rest of a group could keep a client from the server that has
   /// been restored in its place.
   func startProbing(with dialer: Dialer) {
@@ -114,6 +128,8 @@ package final class AddressBook: Sendable {
     with dialer: Dialer, if isFollowed: Acceptance, until acceptance: @escaping Acceptance
   ) async -> Bool {
     guard let current = group, let former = await formerList(), former.group != current else { return false }
+    // Asking a site that is frozen would take a timeout.
+    guard dialer.memory?.known.successor(of: former.group)?.group != current else { return false }
     guard let member = await Self.memberWithLeader(of: former, avoiding: current, dialer) else {
       return false
     }

@@ -12,12 +12,17 @@ struct AddressStore: Sendable {
   init(for token: AccessToken, suffix: String) {
     names = token.servers.flatMap { server in token.authorities.map { SHA256.digest($0 + Array(server.utf8)) }
     }
+    directories = Self.directories(suffix: suffix)
+  }
+
+  /// Where a client may keep what it learns of its groups, in the order of preference.
+  static func directories(suffix: String) -> [PrivateDirectory] {
     // The state directory of another unit may be the very tree that the command copies.
     let service = UserDirectory.absolutePath(in: "STATE_DIRECTORY").flatMap {
       $0.contains("/streamdiff-deploy/") ? $0 : nil
     }
     let parents: [String?] = [service, UserDirectory.state.path(), ScanCache.standard.directory]
-    directories = parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: suffix) }
+    return parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: suffix) }
   }
 
   func load(warn: (String) -> Void) -> AddressList? {

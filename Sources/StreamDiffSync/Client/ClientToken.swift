@@ -51,6 +51,7 @@ extension StreamDiffClient {
     let servers: [ServerAddress]
     do { servers = try loaded.addresses() } catch { throw ClientFailure(error) }
     let dialer = try Dialer(allowsCleartext: false, files: loaded.files)
+    dialer.memory?.warn(by: onWarning)
     let addressBook = await FileThreads.run { AddressBook(for: loaded, warn: onWarning) }
     let client = try StreamDiffClient(
       servers, addressBook: addressBook, dialer: dialer, readsLocally: false, zone: zone, notify: { _ in })

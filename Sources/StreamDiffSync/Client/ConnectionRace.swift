@@ -12,7 +12,7 @@ final class ConnectionRace: Sendable {
   /// The head start that the client's own servers have over fallbacks. A distant server must not lose to the nearby rest of the
   /// group that it has replaced.
   private static let fallbackDelay = Duration.seconds(2)
-  /// How often the client's own servers are tried again while a fallback does not answer.
+  /// How often the other servers are tried again while the preferred one does not answer. One of them may be about to start.
   private static let retryInterval = Duration.seconds(1)
 
   private typealias Dial = AsyncCondition<Result<RPCClient, any Error>?>
@@ -26,34 +26,36 @@ final class ConnectionRace: Sendable {
   func run(
     _ preferred: ServerAddress, or others: [ServerAddress], fallbacks: [ServerAddress] = []
   ) async throws -> (server: ServerAddress, rpc: RPCClient) {
-    try await withThrowingTaskGroup(of: (server: ServerAddress, rpc: RPCClient)?.self) { group in
+    try await withThrowingTaskGroup(of: (server: ServerAddress, rpc: RPCClient).self) { group in
       defer { group.cancelAll() }
       group.addTask { (preferred, try await self.connection(to: preferred)) }
       let prefersFallback = fallbacks.contains(preferred)
       for (position, server) in others.enumerated() {
         group.addTask {
-          try await Task.sleep(for: Self.stagger * (position + 1))
-          while true {
-            if let rpc = try? await self.connection(to: server) { return (server, rpc) }
-            guard prefersFallback else { return nil }
-            try await Task.sleep(for: Self.retryInterval)
-          }
+          (server, try await self.connection(to: server, retryingAfter: Self.stagger * (position + 1)))
         }
       }
       let delay = prefersFallback ? Self.stagger : Self.fallbackDelay
       for (position, server) in fallbacks.filter({ $0 != preferred }).enumerated() {
-        group.addTask {
-          try await Task.sleep(for: delay + Self.stagger * (others.count + position))
-          return try? await (server, self.connection(to: server))
-        }
+        let start = delay + Self.stagger * (others.count + position)
+        group.addTask { (server, try await self.connection(to: server, retryingAfter: start)) }
       }
-      for try await case let winner? in group { return winner }
+      for try await winner in group { return winner }
       preconditionFailure("the preferred server neither connected nor failed")
     }
   }
 
   /// Releases the connections that lost, which closes them.
   func abandon() { dials.withLock { $0.removeAll() } }
+
+  /// - Throws: only if the task is cancelled.
+  private func connection(to server: ServerAddress, retryingAfter start: Duration) async throws -> RPCClient {
+    try await Task.sleep(for: start)
+    while true {
+      if let rpc = try? await connection(to: server) { return rpc }
+      try await Task.sleep(for: Self.retryInterval)
+    }
+  }
 
   private func connection(to server: ServerAddress) async throws -> RPCClient {
     let dial = dials.withLock { dials in

@@ -19,6 +19,8 @@ package struct Dialer: Sendable {
   package let loops: any EventLoopGroup
   /// Only a client's dialer has them, so that members never talk through a proxy.
   private var proxies: ProxySettings?
+  /// Only a client's dialer has one. Without it, the connections reach a superseded group too.
+  package var memory: GroupMemory?
 
   package init(
     allowsCleartext: Bool, tls: TLSCredentials? = nil,
@@ -29,7 +31,7 @@ package struct Dialer: Sendable {
     self.loops = loops
   }
 
-  /// Makes a client's dialer, reading its TLS files if it has any.
+  /// Makes a client's dialer, reading its TLS files if it has any, and its `GroupMemory`.
   package init(allowsCleartext: Bool, files: TLSFiles?) throws(ClientFailure) {
     let silent = Logger(label: "streamdiff.client") { _ in SwiftLogNoOpLogHandler() }
     let tls: TLSCredentials?
@@ -40,6 +42,7 @@ package struct Dialer: Sendable {
     }
     self.init(allowsCleartext: allowsCleartext, tls: tls)
     proxies = ProxySettings { getenv($0).map { String(cString: $0) } }
+    memory = GroupMemory(from: GroupStore(authorities: tls?.authorityDigests ?? []))
   }
 
   /// - Throws: `.refused` if the policy forbids a connection to `server`.
@@ -60,11 +63,13 @@ package struct Dialer: Sendable {
   ) async throws -> RPCClient {
     try check(server)
     @Sendable func open(through proxy: HTTPProxy?) async throws -> RPCClient {
-      try await RPCClient.connect(
+      let rpc = try await RPCClient.connect(
         host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
         isControl: isControl, proxy: proxy, handshakes: handshakes,
         redialInterval: redials ? Self.redialInterval : nil,
         awaitsAcceptance: awaitsAcceptance || proxy != nil)
+      memory?.listen(to: rpc)
+      return rpc
     }
     guard let proxies, proxies.applies(to: server.host, port: server.port) else {
       return try await open(through: nil)

@@ -73,6 +73,9 @@ final class FailoverConnection: Sendable {
   /// has one.
   private static let redialInterval: Duration = .seconds(2)
 
+  /// A client that finds only a superseded group makes the rounds up to this wait. A load balancer may choose the successor.
+  private static let supersededPatience: Duration = .milliseconds(400)
+
   let servers: [ServerAddress]
   /// `nil` unless `servers` are those of a token.
   let addressBook: AddressBook?
@@ -190,6 +193,7 @@ final class FailoverConnection: Sendable {
     let rpc = state.withLock { $0.leave() }
     await rpc?.leave()
     await addressBook?.waitUntilSaved()
+    await dialer.memory?.waitUntilSaved()
   }
 
   /// Makes attempts at an operation until one succeeds, another cannot help, or patience is over.
@@ -233,12 +237,13 @@ final class FailoverConnection: Sendable {
     var round = RoundFailures()
     var cuts: CutSizes? = CutSizes()
     var hasBypassed = false
+    var mayForget = true
     defer { if hasBypassed { race.abandon() } }
     while true {
       var attempt: Attempt?
       let pin = version
       do {
-        let connected = try await connect(to: server, after: last)
+        let connected = try await connect(to: server, after: last, avoiding: round.superseded)
         if connected.server != server {
           hasBypassed = true
           failover.bypassed(server)
@@ -275,7 +280,15 @@ final class FailoverConnection: Sendable {
         }
         // One server with a bad certificate must not hide the others.
         var isUnusable = needsRelay || error is TLSError
-        if let addressBook, redirected?.to != server, isFallback(server),
+        if case RPCError.status(let status, let trailers) = error, status.reason == .superseded {
+          let successor = trailers[GroupStanding.successorField]
+          if let successor, let known = dialer.memory?.known {
+            addressBook?.learn(successor: successor, from: server, knowing: known)
+          }
+          let advice = successor == nil ? dialer.memory?.adviceOnRefusal : nil
+          error = round.noteSuperseded(status, at: server, advice: advice)
+          isUnusable = true
+        } else if let addressBook, redirected?.to != server, isFallback(server),
           let obstacle = round.obstacle(
             error, atFallback: server, isConfirmed: addressBook.isConfirmed(server))
         {
@@ -305,12 +318,21 @@ final class FailoverConnection: Sendable {
         failover.fallbacks = fallbacks
         let step = failover.failed(
           failure, at: server, progress: progress(), now: ContinuousClock.now - start, using: &random)
+        if step.endsRound, round.reachesOnlySuperseded, mayForget, dialer.memory?.forgetSuccessors() == true {
+          mayForget = false
+          // A connection that has lost a race would still name the successor in its calls.
+          race.abandon()
+          server = round.superseded.first ?? server
+          round = RoundFailures()
+          failover = Failover(servers, isPatient: isPatient && self.isPatient)
+          continue
+        }
         guard case .connect(let next, let wait) = step, end.map({ .now + wait < $0 }) ?? true else {
           throw reason
         }
         server = next
         if wait > .zero {
-          if round.hasOnlyRefusals { throw reason }
+          if round.hasOnlyRefusals || round.isAllSuperseded && wait > Self.supersededPatience { throw reason }
           notify(.retrying(ClientFailure(reason)))
           round = RoundFailures()
           try await Task.sleep(for: wait)
@@ -320,12 +342,15 @@ final class FailoverConnection: Sendable {
   }
 
   /// Returns the connection in use, or a new one to `server` if that one `failed` and another server is wanted.
-  private func connect(to server: ServerAddress, after failed: RPCClient?) async throws -> Attempt {
+  private func connect(
+    to server: ServerAddress, after failed: RPCClient?, avoiding avoided: Set<ServerAddress>
+  ) async throws -> Attempt {
     if let open = state.withLock({ $0.open(to: server, after: failed) }) { return open }
     // A lease is valid on one server.
     let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
+    let others = lessor == nil ? servers.filter { $0 != server && !avoided.contains($0) } : []
     let winner = try await race.run(
-      lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [], fallbacks: fallbacks)
+      lessor ?? server, or: others, fallbacks: fallbacks.filter { $0 == server || !avoided.contains($0) })
     return state.update { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
@@ -363,7 +388,8 @@ final class FailoverConnection: Sendable {
   private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
     var fields = [Redirect.request]
     if let group = requiredGroup(at: server, state) { fields.append(HeaderField(Redirect.groupField, group)) }
-    fields += addressBook?.fields ?? []
+    // A server that takes no part in successions names its group only in its list of addresses.
+    fields += addressBook?.fields ?? (dialer.memory?.known.hasForcing == true ? [AddressSource.request] : [])
     let relays = state.relays.unreachable.map { HeaderField(Redirect.relayField, $0.description) }
     return state.pin?.metadata ?? Metadata(fields: fields + relays)
   }

@@ -12,6 +12,16 @@ struct RoundFailures {
   /// The denial by a fallback that has not shown its group. It is the result only if no other server responds.
   private var denial: (any Error)?
 
+  /// The servers that belong to a superseded group. Each would win a race against a distant successor.
+  private(set) var superseded: Set<ServerAddress> = []
+
+  /// Whether a superseded group has answered, and no other.
+  var reachesOnlySuperseded: Bool { !superseded.isEmpty && response == nil }
+  /// Whether every server belongs to a superseded group.
+  var isAllSuperseded: Bool {
+    reachesOnlySuperseded && unreachable.allSatisfy { superseded.contains($0.server) }
+  }
+
   /// Whether only certificates or roles stood in the way, so that waiting does not help.
   var hasOnlyRefusals: Bool {
     guard response == nil else { return false }
@@ -32,6 +42,15 @@ struct RoundFailures {
       return .unreachable("\(server): \(status.message)")
     default: return nil
     }
+  }
+
+  /// - Parameter advice: how to use that group nevertheless.
+  /// - Returns: the error to report.
+  mutating func noteSuperseded(_ status: GRPCStatus, at server: ServerAddress, advice: String?) -> RPCError {
+    let hint = superseded.isEmpty ? advice.map { " (\($0))" } : nil
+    superseded.insert(server)
+    let message = "\(server): \(status.message)\(hint ?? "")"
+    return .status(GRPCStatus(.unavailable, message, reason: .superseded), trailers: Metadata())
   }
 
   /// - Returns: what a server responded last; if none did, why each cannot be reached.
@@ -56,6 +75,7 @@ struct RoundFailures {
     let reason =
       switch error {
       case RPCError.unreachable(let reason), RPCError.lost(let reason): reason
+      case RPCError.status(let status, _) where status.reason == .superseded: status.message
       default: "\(error)"
       }
     return reason.hasPrefix("\(server)") ? reason : "\(server): \(reason)"
@@ -88,6 +108,14 @@ extension Failover.Failure where Server == ServerAddress {
     case .unavailable, .notLeader: true
     case .unreachable, .broken, .silent: false
     }
+  }
+}
+
+extension Failover.Step {
+  /// Whether every server has had its attempt.
+  var endsRound: Bool {
+    guard case .connect(_, let wait) = self else { return true }
+    return wait > .zero
   }
 }
 

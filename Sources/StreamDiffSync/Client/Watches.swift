@@ -97,6 +97,8 @@ extension StreamDiffClient {
       guard case RPCError.status(let status, _) = error, status.code == .outOfRange else {
         return ServerFailure(error)
       }
+      // No member of a successor has the former group's history, and the others may be frozen.
+      if let group = request.group, groupMemory?.known.successor(of: group) != nil { return nil }
       alternatives -= 1
       return alternatives >= 0 ? .unavailable : nil
     }

@@ -19,6 +19,8 @@ extension StreamDiffClient {
     options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> PullResult {
+    if options.acceptsLoss { groupMemory?.setLossPolicy(options.lossPolicy) }
+    defer { if options.acceptsLoss { groupMemory?.setLossPolicy(.refuse) } }
     func pull(from source: ServerSource) async throws(ClientFailure) -> PullResult {
       try await PullDriver(source, to: .path(destination), options, WarningObserver(onWarning: onWarning))
         .pull()
@@ -51,6 +53,8 @@ extension StreamDiffClient {
     onWarning: @escaping @Sendable (String) -> Void = { _ in },
     onRound: @escaping @Sendable (PullResult) -> Void = { _ in }
   ) async throws(ClientFailure) {
+    if options.acceptsLoss { groupMemory?.setLossPolicy(options.lossPolicy) }
+    defer { if options.acceptsLoss { groupMemory?.setLossPolicy(.refuse) } }
     let source = ServerSource(
       self, keyspace, at: tag, prefersStable: !hasChosenVersion,
       following: Following(options, warn: onWarning))

@@ -5,6 +5,7 @@ import Synchronization
 /// Keeps a machine with the group that it has followed, while an address leads to a group that DEST refuses.
 extension ServerSource {
   package var avoidsServer: Bool { client.connection.addressBook?.avoidedGroup != nil }
+  package var groupMemory: GroupMemory? { client.groupMemory }
 
   /// Like `locate`, but returns to the followed group instead of offering a server at which DEST would hold.
   func locateFollowedGroup(for query: SourceQuery) async throws -> Location {

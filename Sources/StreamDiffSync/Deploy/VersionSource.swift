@@ -12,6 +12,8 @@ package protocol VersionSource: Sendable {
 
   /// Whether the source passes over a server that DEST has refused.
   var avoidsServer: Bool { get }
+  /// `nil` unless the source is a server.
+  var groupMemory: GroupMemory? { get }
   /// The keyspace whose history a server reports; `nil` for other sources.
   var followedKeyspace: KeyspaceName? { get }
 
@@ -64,6 +66,7 @@ package protocol VersionSource: Sendable {
 
 extension VersionSource {
   package var avoidsServer: Bool { false }
+  package var groupMemory: GroupMemory? { nil }
   package var followedKeyspace: KeyspaceName? { nil }
   package var readsDefaultVersion: Bool { false }
   package var stableSource: (any VersionSource)? { nil }
@@ -140,7 +143,7 @@ package struct VersionReader: Sendable {
   package internal(set) var content: MachineReport.Content?
   /// Whether `content` is a rollout's candidate, which the tag does not name yet.
   var isCandidate: Bool = false
-  /// Whether the running version has its higher number from another history.
+  /// Whether the running version has its number from another history.
   var isRenumbered: Bool = false
   /// How the tag came to its version; `nil` if the follower has watched it get there.
   var tagState: TagState?

@@ -1,5 +1,6 @@
 import DequeModule
 import NIOCore
+import StreamDiffCore
 import StreamDiffWire
 import Synchronization
 
@@ -19,7 +20,9 @@ final class ClientConnection: HTTP2Connection {
   private var unconfirmedReset: Int?
   private var onShutDown: [() -> Void] = []
   var onNewAddresses: (@Sendable (String) -> Void)?
-  private var addresses: String?
+  var groupCheck: GroupCheck?
+  /// What the server has last said about its group, and why the client refuses that group.
+  private var group: (claim: GroupCheck.Claim, objection: GRPCStatus?)?
 
   init(limits: RPCLimits, queue: EventLoopQueue, bytes: ByteCounters) throws(WireError) {
     try super.init(role: .client, limits: limits, queue: queue, bytes: bytes)
@@ -64,8 +67,10 @@ final class ClientConnection: HTTP2Connection {
     guard calls.count < limits.concurrentCalls else {
       return pipe.abort(RPCError(.resourceExhausted, "\(calls.count) calls are open on this connection"))
     }
+    var fields = head.fields
+    if let groupCheck { fields.append(groupCheck.request) }
     do throws(WireError) {
-      let stream = try session.submitRequest(head.fields)
+      let stream = try session.submitRequest(fields)
       startedCalls += 1
       calls[stream] = ClientCall(
         stream: stream, number: startedCalls, pipe: pipe, deadline: deadline,
@@ -198,16 +203,34 @@ final class ClientConnection: HTTP2Connection {
   }
 
   private func receiveHead(_ fields: [HeaderField], on stream: StreamID) {
-    if let onNewAddresses, let list = fields[first: AddressSource.field], list != addresses {
-      addresses = list
-      onNewAddresses(list)
-    }
+    noteGroup(in: fields)
     guard let call = calls[stream], !call.hasEnded else { return }
-    switch GRPCResponseHead(fields) {
+    let head = GRPCResponseHead(fields)
+    if let objection = group?.objection, !Self.isFenceRefusal(head) {
+      session.reset(stream, .cancel)
+      return end(call, .status(objection, trailers: Metadata()))
+    }
+    switch head {
     case .head(let metadata):
       call.pipe.receivedHead(metadata)
     case .ended(let end): finish(call, end)
     }
+  }
+
+  private func noteGroup(in fields: [HeaderField]) {
+    guard groupCheck != nil || onNewAddresses != nil, let claim = GroupCheck.Claim(fields),
+      claim != group?.claim
+    else { return }
+    let objection = groupCheck?.objection(claim)
+    let hasNewAddresses = claim.addresses != group?.claim.addresses
+    group = (claim, objection)
+    if objection == nil, hasNewAddresses, let list = claim.addresses { onNewAddresses?(list) }
+  }
+
+  /// Such a refusal says more than the client's objection, such as that the call has not run.
+  private static func isFenceRefusal(_ head: GRPCResponseHead) -> Bool {
+    guard case .ended(let end) = head else { return false }
+    return RPCError(end)?.status.reason == .superseded
   }
 
   private func receive(_ bytes: ByteBuffer, on stream: StreamID) {

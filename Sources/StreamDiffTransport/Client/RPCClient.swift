@@ -213,6 +213,11 @@ public final class RPCClient: Sendable {
     queue.post { [connection] in connection.value.onNewAddresses = body }
   }
 
+  /// Applies to the calls that begin later.
+  package func checkGroup(by check: GroupCheck) {
+    queue.post { [connection] in connection.value.groupCheck = check }
+  }
+
   /// `nil` without TLS.
   package var serverCertificate: Certificate? { handshake?.serverCertificate }
 

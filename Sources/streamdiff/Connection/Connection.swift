@@ -25,6 +25,8 @@ struct Connection: Sendable {
   private(set) var repository: ChannelRepository?
   /// The command's keyspace, for its messages; `nil` if it takes none.
   var keyspace: KeyspaceOptions?
+  /// Whether the command only describes the one server that its user names, which may then belong to a superseded group.
+  var inspectsServer: Bool = false
 
   /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
   init(_ options: ServerOptions) throws {
@@ -145,9 +147,12 @@ struct Connection: Sendable {
   func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
+    var dialer = try Dialer(allowsCleartext: allowsCleartext, files: files)
+    if inspectsServer, addresses.count == 1, !usesFallbacks { dialer.memory = nil }
+    dialer.memory?.prepare(for: addresses, token: files?.token)
     return try StreamDiffClient(
       addresses, addressBook: usesFallbacks ? remote?.loadAddressBook() : nil,
-      dialer: Dialer(allowsCleartext: allowsCleartext, files: files),
+      dialer: dialer,
       readsLocally: consistency == .local,
       zone: zone
     ) { notice in
@@ -177,6 +182,17 @@ struct Connection: Sendable {
   }
 
   private static func variable(_ name: String) -> String? { getenv(name).map { String(cString: $0) } }
+}
+
+extension GroupMemory {
+  /// Prints warnings, and saves nothing from servers that the user has named and the token's group has not.
+  func prepare(for servers: [ServerAddress], token: LoadedToken?) {
+    warn { Output.complain("warning: \($0)") }
+    guard let token else { return }
+    let others = Set(servers).subtracting((try? token.addresses()) ?? [])
+    guard !others.isEmpty, !others.isSubset(of: AddressBook(for: token) { _ in }.fallbacks) else { return }
+    stopSaving()
+  }
 }
 
 extension Remote {

@@ -82,9 +82,11 @@ struct MirrorEnds: ParsableArguments {
         "name the target with --to, --to-remote or --to-token-file, or run `streamdiff login`")
     }
     let usesFallbacks = (side == .from ? from : to) == nil && endpoint.files?.token != nil
+    let dialer = try Dialer(allowsCleartext: endpoint.allowsCleartext, files: endpoint.files)
+    dialer.memory?.prepare(for: endpoint.servers, token: endpoint.files?.token)
     return try StreamDiffClient(
       endpoint.servers, addressBook: usesFallbacks ? remote?.loadAddressBook() : nil,
-      dialer: Dialer(allowsCleartext: endpoint.allowsCleartext, files: endpoint.files), readsLocally: false
+      dialer: dialer, readsLocally: false
     ) { _ in }
   }
 

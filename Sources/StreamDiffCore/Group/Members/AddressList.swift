@@ -55,6 +55,14 @@ package struct AddressList: Hashable, Sendable {
     AddressList(group, addresses.filter(isIncluded))
   }
 
+  /// Appends the addresses that the list lacks, as far as the limits allow.
+  package func adding(_ others: [String]) -> AddressList {
+    others.reduce(self) { list, address in
+      let longer = AddressList(group, list.addresses + [address])
+      return longer.isValid ? longer : list
+    }
+  }
+
   /// Whether a client takes this list in place of the one that it knows. Only a token's address can lead it to another group.
   /// - Parameter required: the group that the client required of the sender; `nil` at an address of its token. A single server
   ///   that has grown into a group accepts its former id, and answers with the new one.

@@ -1,0 +1,40 @@
+/// How a client keeps its `GroupSuccession` between commands.
+extension GroupSuccession {
+  package static let maximumFileBytes: Int = maximumTextBytes + 64
+  private static let fileHeader: String = "streamdiff groups 1"
+
+  /// Whether any group is known to supersede another.
+  package var hasForcing: Bool { records.contains { $0.forcing != nil } }
+
+  /// The families in which a group has been forced.
+  package var forcedFamilies: GroupSuccession {
+    let families = Set(records.compactMap(\.forcing?.family))
+    return GroupSuccession(records: records.filter { families.contains($0.family) })
+  }
+
+  /// What remains when a user accepts a superseded group, and with it the loss of what its successors have.
+  package func forgetting(familyOf group: GroupID) -> GroupSuccession {
+    let family = self[group]?.family ?? group
+    return GroupSuccession(records: records.filter { $0.family != family })
+  }
+
+  /// Adds what the same client has saved elsewhere.
+  package func merging(_ other: GroupSuccession) -> GroupSuccession {
+    guard let newest = other.records.last else { return self }
+    var merged = self
+    merged.merge(other, keeping: newest.group)
+    return merged
+  }
+
+  /// A header line, `text`, and the CRC32C of those two lines in hexadecimal.
+  package var file: [UInt8] { "\(Self.fileHeader)\n\(text)\n".addingChecksum(after: "") }
+
+  /// - Returns: `nil` for a damaged file, or one of another format.
+  package init?(file: [UInt8]) {
+    let lines = String(decoding: file, as: UTF8.self).split(separator: "\n")
+    guard lines.count == 3, let saved = GroupSuccession(text: lines[1]), saved.file == file else {
+      return nil
+    }
+    self = saved
+  }
+}
