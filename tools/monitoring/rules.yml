@@ -204,6 +204,14 @@ groups:
         annotations:
           summary: "{{ $value }} machines have failed to deploy {{ $labels.keyspace }}, or fail their health check."
           description: Run `streamdiff health {{ $labels.keyspace }}` for their names, the causes and the remedies.
+      # The server has already waited for ten minutes.
+      - alert: StreamDiffMachinesStalled
+        expr: max by (job, keyspace, channel) (streamdiff_rollout_problems{problem="stalled"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} machines have been behind {{ $labels.keyspace }} for ten minutes without progress."
+          description: Run `streamdiff health {{ $labels.keyspace }}` for their names, and read their logs.
       - alert: StreamDiffFleetNeedsAttention
         expr: max by (job, keyspace, problem) (streamdiff_rollout_problems{problem=~"dropped_version|incomplete_list"}) > 0
         for: 5m

@@ -346,6 +346,26 @@ tests:
         eval_time: 150m
         exp_samples: [{labels: "{}", value: 1}]
 
+  # Two machines stall for half an hour. Both members report them, and that makes one alert.
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="stalled"}', values: _x61 2x30 stale}
+      - {series: 'streamdiff_rollout_problems{instance="b",job="streamdiff",keyspace="k",channel="c",problem="stalled"}', values: _x61 2x30 stale}
+    alert_rule_test:
+      - {alertname: StreamDiffMachinesStalled, eval_time: 1h, exp_alerts: []}
+      - alertname: StreamDiffMachinesStalled
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: streamdiff, keyspace: k, channel: c}
+            exp_annotations:
+              summary: 2 machines have been behind k for ten minutes without progress.
+              description: Run `streamdiff health k` for their names, and read their logs.
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMachinesStalled",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: "{}", value: 1}]
+      - {expr: ALERTS, eval_time: 2h, exp_samples: []}
+
   # A rollout advances for an hour, with the candidate's machines behind. Then it halts, until a release removes its series.
   - interval: 1m
     input_series:

@@ -3,7 +3,7 @@ import StreamDiffRepository
 
 extension EntryPoints {
   /// Files that `publish` and `deploy` read.
-  static let releaseFiles = [sqliteLog, trustedKeys, failureRecord]
+  static let releaseFiles = [sqliteLog, trustedKeys, deathRecord, failureRecord]
 
   /// The first byte says whether the checksums are made valid, so that mutated frames reach the code behind them.
   static let sqliteLog = EntryPoint("sqlite-log", seeds: { SQLiteLogSamples.all }) { input, seen in
@@ -51,6 +51,18 @@ extension EntryPoints {
     try require(
       (try? TrustedKeys.parse(Array(TrustedKeys.text(of: keys).utf8))) == keys, "the keys do not read back")
     seen.note(count: keys.count)
+  }
+
+  static let deathRecord = EntryPoint(
+    "death-record",
+    seeds: { [Array("attempt 3 - deaths 2 \(SHA256.digest([2])) 4 1048576 memory 77 12".utf8)] }
+  ) { input, seen in
+    guard var record = DeathRecord(text: String(decoding: input, as: UTF8.self)) else {
+      return seen.note("refused")
+    }
+    record.noteDeath(savedBytes: .max, on: DeathRecord.Host(boot: 77, memoryKills: 13))
+    try require(DeathRecord(text: record.text) == record, "the record does not read back")
+    seen.note(count: record.failure(memoryBytes: 1)?.message.count ?? 0)
   }
 
   /// The input is the list of fields. It gets the magic and a valid checksum, so that the parser sees it.
