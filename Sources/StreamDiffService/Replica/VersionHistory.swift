@@ -101,6 +101,7 @@ struct VersionHistory: Sendable {
         .compactMap { Lineage.Naming(of: version, in: keyspace.name, tag: $0, epochs, restore: restore) }
         .max { $0.index < $1.index }
     }
+    lineage.candidate = rollout.map { Lineage.Naming(index: $0.id, epoch: epochs.epoch(at: $0.id)?.low) }
     if controls.mirror(of: keyspace.name) == nil, let mirrored = controls.mirrorHistory(of: keyspace) {
       lineage.descend(from: mirrored)
     }

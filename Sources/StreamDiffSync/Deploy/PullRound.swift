@@ -83,6 +83,9 @@ struct PullRound: Sendable {
 
   private mutating func resolve() async throws -> Event {
     await surveyAtStart()
+    let memory = driver.source.groupMemory
+    memory?.adopt(machine.source.succession)
+    defer { if let known = memory?.record() { driver.update { $0.source.succession = known } } }
     var position = try await source.resolve(machine.query)
     if let reader {
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
@@ -139,7 +142,7 @@ struct PullRound: Sendable {
     trees.goesBack = machine.isReturning
     if machine.live.isRunning(machine.target.content) { trees.arrival = .repair }
     if machine.target.isKnown(to: machine.live) { trees.arrival = .known }
-    if !hasMissedWithdrawal || reader?.isRenumbered == true {
+    if !hasMissedWithdrawal || machine.target.isRenumbered {
       trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
     }
     return trees
@@ -163,6 +166,8 @@ struct PullRound: Sendable {
     if case .build = action, let root, let version = await self.trees.keptVersion(of: root, in: deployment) {
       driver.update { $0.target.keptVersion = version }
     }
+    let isRenumbered = machine.target.isRenumbered
+    source.reader?.isRenumbered = isRenumbered
     let trees = informedTrees
     switch (action, seal) {
     case (.build(let forbidsLoss), _):

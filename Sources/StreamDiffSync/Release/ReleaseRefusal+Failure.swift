@@ -74,8 +74,8 @@ extension ReleaseRefusal {
       return "each earlier version of \(target) has failed, has the same content, or is forgotten"
     case .holding(let labels, let name):
       return
-        "\(name) has not moved, because machines hold its version back, as after a restore (\(Self.names(labels))): "
-        + "first publish the content that they run, without --batch and --bake, which restarts nothing"
+        "\(name) already names this content, and machines hold it back, as after a restore (\(Self.names(labels))): "
+        + "publish other content in batches, or leave out --batch and --bake to let them all switch now"
     case .noTurns(let labels, let name):
       return
         "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "

@@ -292,6 +292,9 @@ extension VersionLog {
       naming: named == .zero
         ? nil : .init(index: named, epoch: fields.named_epoch == 0 ? nil : fields.named_epoch))
     lineage?.detachedAt = try ProtoCoding.index(fields.detached_index, "detached_index")
+    let candidateEpoch = fields.candidate_epoch == 0 ? nil : fields.candidate_epoch
+    let start: LogIndex? = rollout?.id
+    lineage?.candidate = start.map { Lineage.Naming(index: $0, epoch: candidateEpoch) }
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__VersionLog, _ arena: inout MessageArena) {
@@ -327,6 +330,7 @@ extension VersionLog {
       $0.detached_index = lineage.detachedAt.rawValue
       $0.named_index = lineage.naming?.index.rawValue ?? 0
       $0.named_epoch = lineage.naming?.epoch ?? 0
+      $0.candidate_epoch = lineage.candidate?.epoch ?? 0
     }
   }
 }

@@ -4,11 +4,12 @@
 ///     field: number u8 | length u32 | value
 ///     1: content | tree text | reason text, repeated      2: empty, if the machine has last seen a halt
 ///     3: content | flags u8, for the good tree: 1 it was unhealthy, 2 it is withdrawn, 4 the machine has tried the rollback
+///     4: content, on which the machine holds at a server with another history      5: a `GroupSuccession`
 ///
 /// A reader skips unknown fields, and the unknown end of a value, so a later release needs no further file. A writer drops them.
 /// A record without fields is an empty file.
 package struct FailureRecord: Hashable, Sendable {
-  private enum Field: UInt8 { case rejection = 1, halt, goodTree }
+  private enum Field: UInt8 { case rejection = 1, halt, goodTree, held, succession }
 
   /// What speaks against running the content of the good tree again.
   package struct Objections: OptionSet, Hashable, Sendable {
@@ -34,6 +35,10 @@ package struct FailureRecord: Hashable, Sendable {
   package var rejections: [DeploymentRecord.Rejection] = []
   /// Whether the way back from the live candidate had halted when the server last answered.
   package var hasSeenHalt: Bool = false
+  /// What the machine ran when it refused a server's history. It returns to that from a candidate that the server drops.
+  package var heldContent: MachineReport.Content?
+  /// The groups that have failed for good, and their successors; `nil` if the machine has never heard of a forced group.
+  package var succession: GroupSuccession?
   private var goodTree: GoodTree?
 
   package init() {}
@@ -55,6 +60,8 @@ package struct FailureRecord: Hashable, Sendable {
     var fields: [(Field, [UInt8])] = rejections.map { (.rejection, $0.encode()) }
     if hasSeenHalt { fields.append((.halt, [])) }
     if let goodTree { fields.append((.goodTree, goodTree.content.encode() + [goodTree.objections.rawValue])) }
+    if let heldContent { fields.append((.held, heldContent.encode())) }
+    if let succession { fields.append((.succession, succession.encode())) }
     guard !fields.isEmpty else { return [] }
     var bytes = Self.magic
     for (field, value) in fields {
@@ -82,6 +89,12 @@ package struct FailureRecord: Hashable, Sendable {
           return nil
         }
         self[objectionsTo: content] = Objections(rawValue: flags)
+      case .held:
+        guard let content = MachineReport.Content(reading: &valueReader) else { return nil }
+        heldContent = content
+      case .succession:
+        guard let known = GroupSuccession(decoding: Array(value)) else { return nil }
+        succession = known
       case nil: break
       }
     }

@@ -12,6 +12,13 @@ package struct HistoryTrail: Hashable, Sendable {
       if let epoch = history.epoch?.low, !lineage.epochs.contains(epoch) { lineage.epochs.append(epoch) }
       (self.history, self.index, self.lineage) = (history, index, lineage)
     }
+
+    /// The position of a server that offers its rollout's candidate in place of the channel's version.
+    var offeringCandidate: Position {
+      var offered = lineage
+      offered.naming = lineage.candidate
+      return Position(history, index: index, lineage: offered)
+    }
   }
 
   /// How to treat a server that does not have the trail's end in its past.

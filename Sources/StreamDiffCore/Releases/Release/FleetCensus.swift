@@ -10,6 +10,8 @@ package struct FleetCensus: Sendable {
   private var runningElsewhere: Set<Digest> = []
   /// The labels of the machines that hold the channel's version back.
   private(set) var holding: [String] = []
+  /// Those of `holding` that run no earlier version of this history, as after a restore.
+  private(set) var holdingOtherContent: [String] = []
 
   /// - Parameters:
   ///   - status: `nil` if the server has not answered. Machines that it only counts are judged by their state.
@@ -19,9 +21,11 @@ package struct FleetCensus: Sendable {
     let channel = position.channel.description
     let listed = status.machines.filter { $0.position.channel == channel }
     let candidate = position.rollout.flatMap { $0.isRollback ? nil : $0.content.root }
+    let earlier = Set(position.versions.filter { $0.number < current.number }.map(\.root))
     for machine in listed where machine.held.report.process != process {
       let isConnected = status.presence(of: machine.held) == .connected
-      count(machine, isConnected: isConnected, on: current.root, candidate: candidate)
+      count(
+        machine.held.report, isConnected: isConnected, on: current.root, after: earlier, candidate: candidate)
     }
     let groups = status.groups.filter { $0.position.channel == channel }
     func unlisted(_ state: RolloutStatus.State) -> Int {
@@ -37,9 +41,9 @@ package struct FleetCensus: Sendable {
   }
 
   private mutating func count(
-    _ machine: RolloutStatus.Machine, isConnected: Bool, on current: Digest, candidate: Digest?
+    _ report: MachineReport, isConnected: Bool, on current: Digest, after earlier: Set<Digest>,
+    candidate: Digest?
   ) {
-    let report = machine.held.report
     // A machine that has left the channel's version for a candidate does not speak against that version.
     let triesCandidate =
       candidate != nil && [report.running?.root, report.failure?.content?.root].contains(candidate)
@@ -49,7 +53,10 @@ package struct FleetCensus: Sendable {
     if failedRoot == current, report.failure?.stage == .held {
       holding.append(report.label)
       // A machine that is ahead of a restored server says nothing about that server's version.
-      if machine.position.isOtherContent || machine.position.version > machine.position.target { return }
+      if let running = report.running?.root, !earlier.contains(running) {
+        if isConnected { holdingOtherContent.append(report.label) }
+        return
+      }
     }
     let hasTried = report.running?.root == current || failedRoot == current
     guard isConnected || hasTried else {

@@ -174,7 +174,7 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case unfinishedFix(UInt64)
   case neverMoved
   case noGoodVersion
-  /// These machines do not follow a restored server yet.
+  /// These machines hold the channel's version back, which has no rollout in which they could take turns.
   case holding([String], on: VersionTag)
   /// These are all machines of the channel, and none has reported during the timeout.
   case silentFleet([String], on: VersionTag)

@@ -87,13 +87,6 @@ extension ReleaseMachine {
   /// Why the machines of a channel cannot switch in batches.
   func batchRefusal(on channel: VersionTag) -> ReleaseRefusal? {
     guard let pacing = pacing(on: channel, movesFirst: false) else { return nil }
-    let position = position(of: channel)
-    let isAhead = { (report: MachineReport) in report.running?.version ?? 0 > position.version ?? 0 }
-    let holding = (followers(of: channel) ?? []).filter { $0.failure?.stage == .held && isAhead($0) }
-    // A dropped candidate would take such machines to the restored version, which no operator has chosen.
-    if !holding.isEmpty, !position.isRolledBack, position.rollout == nil {
-      return .holding(holding.map(\.label), on: channel)
-    }
     return pacing.unpaced.count == followers(of: channel)?.count ? .noTurns(pacing.unpaced, on: channel) : nil
   }
 

@@ -7,6 +7,9 @@ extension ReleaseMachine {
     guard let lineage, let version = position(of: channel).version else { return wait() }
     // Only the machines can tell that a data directory was put back from a copy.
     guard lineage.naming == nil || !census.holding.isEmpty else { return wait() }
+    // The mark would let those machines switch at once.
+    let waiting = census.holdingOtherContent
+    if batches != nil, waiting.count > 1 { return .finish(.refused(.holding(waiting, on: channel))) }
     return .renew(ChannelMark(.renewed, version, on: channel))
   }
 

@@ -20,6 +20,8 @@ package struct Lineage: Hashable, Sendable {
   package var ancestors: [Mark]
   /// `nil` if the name dates from the latest restore, or from before it.
   package var naming: Naming?
+  /// Where the tag's rollout in batches began. Restores and mirrors have none of their source's, unlike a copied directory.
+  package var candidate: Naming?
   /// Where the keyspace was detached from a mirror. No name up to this index counts, even if a follower has watched it.
   package var detachedAt: LogIndex = .zero
 

@@ -302,9 +302,9 @@ struct DeploymentSimulation {
 
   private mutating func delay(_ rest: Duration) throws {
     seen.insert(.delay)
-    try require(
-      disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false,
-      "it waits in vain")
+    let isLater = disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false
+    let hasOtherHistory = disk.current.map { disk.record.preserved.contains($0.name) } ?? false
+    try require(isLater || hasOtherHistory, "it waits in vain")
     let end = decisionTime + Int(rest.seconds)
     if let deadline, deadline.isInherited { try require(end <= deadline.time, "a newer version waits anew") }
     deadline = (end, false)

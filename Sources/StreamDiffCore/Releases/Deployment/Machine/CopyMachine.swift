@@ -79,8 +79,8 @@ package struct CopyMachine: PullMachine {
   package mutating func offered(_ found: SourceOffer, at position: SourcePosition?) -> String? {
     offer = found
     let objection = source.objection(
-      to: position, offering: found.content, running: earlier.map { SiteTree("", SourceOffer($0)) },
-      keepsRunning: found.content.hasSameRoot(as: earlier), hasTag: false)
+      to: position, .init(content: found.content, keepsRunning: found.content.hasSameRoot(as: earlier)),
+      running: earlier.map { SiteTree("", SourceOffer($0)) })
     let isNew = !found.content.hasSameRoot(as: current?.content)
     if objection == nil, isNew, found.content.version > 0 { writing.now = true }
     return objection

@@ -29,7 +29,7 @@ package struct DeploymentMachine: PullMachine {
   package private(set) var activation: Activation
   package var target: RoundTarget = RoundTarget()
   package var warnings: DestinationWarnings = DestinationWarnings()
-  private var source: SourceGuard
+  package var source: SourceGuard
   private var fallback: BuildFallback = BuildFallback()
   private var delay: SwitchDelay
   private var turns: RolloutTurns = RolloutTurns()
@@ -53,13 +53,13 @@ package struct DeploymentMachine: PullMachine {
   package var drift: MachineReport.Failure? { activation.findings.audited(live).drift }
 
   package var rules: TurnRules {
-    TurnRules(turns: turns, live: live, target: target, retries: retries, action: action)
+    TurnRules(turns: turns, live: live, target: target, retries: retries, source: source, action: action)
   }
 
   package var site: SiteState {
     var site = SiteState()
-    source.write(into: &site)
     live.write(into: &site)
+    source.write(into: &site)
     return site
   }
 
@@ -155,6 +155,9 @@ package struct DeploymentMachine: PullMachine {
   ) {
     activation.live.service.noteStartCheck(failure, began: began, now: now)
   }
+
+  /// Takes the failure of earlier processes that have died. It stands like that of a download, and rejects nothing.
+  package mutating func noteDeaths(_ failure: MachineReport.Failure) { retries.failure = failure }
 
   package mutating func note(_ audit: SiteAudit) { activation.findings.audit = audit }
 
@@ -288,13 +291,8 @@ package struct DeploymentMachine: PullMachine {
   {
     let (content, named) = (target.content, turns.channel?.named)
     delay.noteResolve(now: now)
-    // During a rollout the offer is its candidate, and only the channel shows what the server has kept.
-    let keepsRunning = live.isRunning(content) || target.isCandidate && live.isRunning(named)
-    let objection = source.objection(
-      to: position, offering: content, running: live.current, keepsRunning: keepsRunning,
-      hasTag: settings.source != .newest)
-    retries.obstacle = objection.map { .init(.held, at: content, fitting: $0) }
-    if let objection { return .finish(.refused(.refusal, objection)) }
+    retries.obstacle = nil
+    if let objection = objection(to: position) { return hold(because: objection) }
     activation.live.noteWithdrawal(by: target, channel: named, preserved: source.preserved)
     activation.live.sortRejections(for: target, channel: named)
     activation.live.noteHalt(rules.isInHalt)
@@ -309,13 +307,43 @@ package struct DeploymentMachine: PullMachine {
     return fallback.start(forbidsLoss: source.forbidsLoss && !live.isRunning(content))
   }
 
+  private mutating func objection(to position: SourcePosition?) -> String? {
+    let named = target.isCandidate ? turns.channel?.named : target.content
+    let offer = SourceGuard.Offer(
+      content: target.content, keepsRunning: live.isRunning(named), isCandidate: target.isCandidate,
+      hasTag: settings.source != .newest)
+    let objection = source.objection(
+      to: position, offer, running: live.current, runsOwnCandidate: live.triesCandidateInHold)
+    let isRenumbered = source.finding != .continued || source.isOfFormerHistory(live.current)
+    if isRenumbered { target.isRenumbered = true }
+    if settings.safeguard == .hold {
+      activation.live.noteHold(source.finding.isHolding)
+    } else if objection == nil {
+      activation.live.noteHold(false)
+    }
+    return objection
+  }
+
+  /// A machine that has tried a candidate during its hold first returns to what it ran.
+  private mutating func hold(because objection: String) -> Action {
+    if live.isHolding, rules.owesReturn, !target.isCandidate {
+      activation.live.noteHalt(rules.isInHalt)
+      return rules.isHeldByHalt ? .finish(.noTarget(isComplete: true)) : leaveCandidate()
+    }
+    retries.obstacle = .init(.held, at: target.content, fitting: objection)
+    return .finish(.refused(.refusal, objection))
+  }
+
   private mutating func endOfRollout() -> Action? {
     // If the channel has moved to the candidate, the whole fleet would compare its trees with the server at the same moment.
     if turns.conclude(), live.content == target.content, rules.isServing, retries.failure == nil, drift == nil
     {
       return activation.pruneOnly()
     }
-    guard rules.owesReturn, !target.isCandidate else { return nil }
+    return rules.owesReturn && !target.isCandidate ? leaveCandidate() : nil
+  }
+
+  private mutating func leaveCandidate() -> Action {
     activation.isLeavingCandidate = true
     // After the wait, another round confirms the turn.
     if rules.awaitsTurn { return .awaitTurn }

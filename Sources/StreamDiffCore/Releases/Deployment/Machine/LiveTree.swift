@@ -108,6 +108,19 @@ package struct LiveTree: Sendable {
 
   mutating func noteHalt(_ isInHalt: Bool) { failures.hasSeenHalt = isOnTrial && isInHalt }
 
+  // MARK: Holds for another history
+
+  /// Whether the machine refuses the channel's version, because the server has another history.
+  var isHolding: Bool { failures.heldContent != nil }
+
+  /// Whether the live tree is a candidate that the machine has taken while it holds.
+  var triesCandidateInHold: Bool { isHolding && isOnTrial && !isRunning(failures.heldContent) }
+
+  mutating func noteHold(_ holds: Bool) {
+    guard !holds || !triesCandidateInHold else { return }
+    failures.heldContent = holds ? content : nil
+  }
+
   // MARK: Commands
 
   var needsExec: Bool {
@@ -314,7 +327,7 @@ package struct LiveTree: Sendable {
 
   /// Whether the running `exec` waits for the health check of a version that the channel has withdrawn.
   package func awaitsHealthInVain(whileChannelNames named: ReleasedContent?) -> Bool {
-    guard service.awaitsHealth, !isOnTrial, let named, let content else { return false }
+    guard service.awaitsHealth, !isOnTrial, !isHolding, let named, let content else { return false }
     return named.version < content.version && !isRunning(named)
   }
 }

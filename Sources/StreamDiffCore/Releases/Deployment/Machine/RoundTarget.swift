@@ -6,7 +6,7 @@ package struct RoundTarget: Sendable {
   private(set) var isOvertaken: Bool = false
   /// Whether the target was a rollout's candidate when the round resolved it.
   var isCandidate: Bool = false
-  /// Whether the running version has a higher number than the target only because it comes from another history.
+  /// Whether the running version has its number from another history than the target, so that the two have no order.
   package var isRenumbered: Bool = false
   /// How the tag came to its version; `nil` if the follower has watched it get there.
   package var tagState: TagState?
@@ -44,13 +44,15 @@ package struct RoundTarget: Sendable {
   /// Whether a switch moves forward, so that the machine may spread it.
   func advances(from live: LiveTree) -> Bool {
     guard let running = live.content, let content, !live.isRunning(content) else { return false }
-    return content.version >= running.version || isRenumbered
+    return isRenumbered ? tagState?.isRolledBack != true : content.version >= running.version
   }
 
-  /// Whether a kept tree has the target under a lower number than the live one.
+  /// Whether a kept tree has the target, and is older than the live one.
   func hasEarlierTree(than live: LiveTree) -> Bool {
     guard let keptVersion, let running = live.content else { return false }
-    return keptVersion < running.version && !live.isRunning(content)
+    // The kept tree may have its number from a former history.
+    let isEarlier = !isRenumbered && keptVersion < running.version || !advances(from: live)
+    return isEarlier && !live.isRunning(content)
   }
 
   /// Whether the target is a rollback, or content that the machine has run under any number. No hold for the application's
@@ -74,8 +76,9 @@ package struct RoundTarget: Sendable {
     if live.service.failure != nil || live.service.checkFailureStart != nil { return nil }
     // A candidate that the channel names is no longer on trial.
     if live.isOnTrial { return nil }
+    if isRenumbered { return keptVersion == nil && advances(from: live) ? current.name : nil }
     // A revert gives earlier content a new number.
-    let earliestVersion = min(isRenumbered ? .max : content.version, keptVersion ?? .max)
+    let earliestVersion = min(content.version, keptVersion ?? .max)
     return earliestVersion < current.offer.content.version ? nil : current.name
   }
 }

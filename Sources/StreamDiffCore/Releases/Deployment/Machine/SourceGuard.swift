@@ -31,6 +31,28 @@ package struct SourceGuard: Sendable {
     case accept
   }
 
+  /// What the latest round has made of the server's history.
+  enum Finding: Sendable {
+    case continued
+    /// The server has another history, which the pull follows from now on.
+    case replaced
+    /// The server has another history, of which the pull takes only the candidate. It holds again if that is dropped.
+    case candidateOnly
+    case refused
+
+    var isHolding: Bool { self == .candidateOnly || self == .refused }
+  }
+
+  /// What a round has resolved, beside the destination's content.
+  struct Offer {
+    let content: ReleasedContent?
+    /// Whether the channel names the running content. A candidate does not count, because it may be dropped.
+    let keepsRunning: Bool
+    var isCandidate: Bool = false
+    /// Chooses the remedy.
+    var hasTag: Bool = false
+  }
+
   private let policy: Policy
   /// What messages call the destination, and how they say to release a hold.
   private let place: String
@@ -43,6 +65,9 @@ package struct SourceGuard: Sendable {
   private var hold: DeploymentRecord.Hold?
   /// See `DeploymentRecord.preserved`.
   private(set) var preserved: [String] = []
+  /// See `FailureRecord.succession`. The driver adds what its client has learned.
+  package var succession: GroupSuccession?
+  private(set) var finding: Finding = .continued
   /// Where the source stood when the round resolved its target.
   private var position: SourcePosition?
   /// Whether this process has taken content from the source. Its watch checks the history from then on.
@@ -60,6 +85,7 @@ package struct SourceGuard: Sendable {
     head = site.record.head
     hold = site.record.hold
     preserved = site.record.preserved
+    succession = site.record.failures.succession
     origin = site.origin
     position = nil
   }
@@ -69,6 +95,7 @@ package struct SourceGuard: Sendable {
     site.record.head = head
     site.record.hold = hold
     site.record.preserved = preserved
+    site.record.failures.succession = succession
     site.origin = origin
   }
 
@@ -90,32 +117,63 @@ package struct SourceGuard: Sendable {
   /// After a restore or a hold, an earlier version is a loss and no rollback.
   func allowsReturn(from tree: SiteTree) -> Bool { hold == nil && !preserved.contains(tree.name) }
 
+  /// Whether a tree has its version number from a history that the pull has left.
+  func isOfFormerHistory(_ tree: SiteTree?) -> Bool { tree.map { preserved.contains($0.name) } ?? false }
+
   // MARK: Verdicts
 
   /// Judges what a round has resolved, and extends the followed history if the pull may go on.
-  /// - Parameters:
-  ///   - keepsRunning: whether the source still has the running content, in its offer or in the channel behind a candidate.
-  ///   - hasTag: chooses the remedy.
+  /// - Parameter runsOwnCandidate: whether the running tree has come from this source during a hold.
   /// - Returns: why the pull must not follow this source.
   mutating func objection(
-    to position: SourcePosition?, offering content: ReleasedContent?, running: SiteTree?, keepsRunning: Bool,
-    hasTag: Bool
+    to position: SourcePosition?, _ offer: Offer, running: SiteTree?, runsOwnCandidate: Bool = false
   ) -> String? {
     self.position = position
     let query = query(running: running?.offer.content)
     var verdict: HistoryTrail.Verdict?
-    if case .server(let server, continues: false) = position {
-      verdict = (query.followed.trail ?? query.expected)?.verdict(on: server, offersRunningRoot: keepsRunning)
+    finding = .continued
+    if let objection = objectionToSupersededGroup() { return objection }
+    if case .server(let server, continues: false) = position,
+      let known = query.followed.trail ?? query.expected
+    {
+      verdict = known.verdict(on: server, offersRunningRoot: offer.keepsRunning)
+      finding = verdict == .follow ? .replaced : .refused
+      if finding == .refused, offer.isCandidate, policy == .hold {
+        let isRunning = query.running?.hasSameRoot(as: offer.content) == true
+        verdict = known.verdict(on: server.offeringCandidate, offersRunningRoot: isRunning)
+        if verdict == .follow { finding = .candidateOnly }
+      }
     }
+    let content = offer.content
     guard policy == .hold else { return refusal(after: verdict) }
-    if let reason = reasonToHold(content, running) ?? reasonToHold(after: verdict, hasTag: hasTag) {
+    if let reason = reasonToHold(content, running) ?? reasonToHold(after: verdict, hasTag: offer.hasTag) {
       return "\(reason); \(lossAdvice)"
     }
-    if verdict == .follow, !keepsRunning, let running, !preserved.contains(running.name) {
+    if offer.keepsRunning {
+      preserved.removeAll { $0 == running?.name }
+    } else if verdict == .follow, !runsOwnCandidate, let running, !preserved.contains(running.name) {
       preserved.append(running.name)
     }
-    if running != nil || content != nil { remember(after: query.followed.trail) }
+    if finding == .candidateOnly {
+      // The origin of the candidate's tree must not take the place of the followed history.
+      trail = query.followed.trail
+    } else if running != nil || content != nil {
+      remember(after: query.followed.trail)
+    }
     return nil
+  }
+
+  /// A client refuses such a group sooner, unless the server takes no part in successions and has no TLS.
+  private mutating func objectionToSupersededGroup() -> String? {
+    guard case .server(let server, _) = position,
+      let successor = succession?.successor(of: server.history.group)
+    else { return nil }
+    guard policy != .accept else {
+      succession = succession?.forgetting(familyOf: successor.group)
+      return nil
+    }
+    let remedy = policy == .hold ? lossAdvice : "add --accept-loss to take the server's content"
+    return "group \(successor.group) has superseded the server's group, so \(place) stays as it is; \(remedy)"
   }
 
   private func refusal(after verdict: HistoryTrail.Verdict?) -> String? {

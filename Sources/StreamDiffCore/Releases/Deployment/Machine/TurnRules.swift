@@ -7,14 +7,18 @@ package struct TurnRules: Sendable {
   let live: LiveTree
   let target: RoundTarget
   let retries: RetrySchedule
+  let source: SourceGuard
   let action: DeploymentAction
 
   private var settings: DeploymentSettings { live.settings }
   private var named: ReleasedContent? { turns.channel?.named }
   private var goal: ReleasedContent? { turns.channel?.goal }
 
-  /// The channel's version, unless its number comes from another history than that of the live tree.
-  var comparableVersion: ReleasedContent? { target.isRenumbered ? nil : named }
+  /// The channel's version, unless its number comes from another history than that of the live tree or the good one.
+  var comparableVersion: ReleasedContent? {
+    let hasOtherHistory = target.isRenumbered || live.isHolding || source.isOfFormerHistory(live.activated)
+    return hasOtherHistory ? nil : named
+  }
 
   // MARK: What to deploy
 
@@ -22,10 +26,10 @@ package struct TurnRules: Sendable {
   var wantedCandidate: ReleasedContent? {
     guard let rollout = turns.rollout, let candidate = rollout.candidate else { return nil }
     let hasTried = [candidate, named].contains { live.isRunning($0) || reasonOfFailure(at: $0) != nil }
-    if turns.hasJoined || hasTried { return candidate }
+    if turns.hasJoined || hasTried || live.isHolding { return candidate }
     guard let running = live.content else { return nil }
-    let wouldWaitForSpread =
-      settings.switchDelay > .zero && !live.isOnTrial && running.version < named?.version ?? 0
+    let isOutdated = source.isOfFormerHistory(live.current) || running.version < named?.version ?? 0
+    let wouldWaitForSpread = settings.switchDelay > .zero && !live.isOnTrial && isOutdated
     return rollout.followsHalt || wouldWaitForSpread ? candidate : nil
   }
 
@@ -138,23 +142,30 @@ package struct TurnRules: Sendable {
     return rollout.admits(turns.place) && live.service.health?.hasFinishedBake(of: rollout.bake) == false
   }
 
-  /// Whether the trial is over, because the channel names the live tree's version by now.
+  /// Whether the trial is over, because the channel names the live tree's version by now, or `keepsHeldTree` holds.
   var hasPassedTrial: Bool {
     let approved = target.isCandidate ? named : target.content
-    return live.isOnTrial && !live.needsExec && live.isRunning(approved)
+    return keepsHeldTree || live.isOnTrial && !live.needsExec && live.isRunning(approved)
+  }
+
+  /// Whether the machine is about to leave a lost group's candidate for a new one. It must be able to return to what it runs.
+  private var keepsHeldTree: Bool {
+    guard source.finding == .candidateOnly, live.isOnTrial, !live.triesCandidateInHold else { return false }
+    return !live.needsExec && live.service.failure == nil && !live.isRunning(target.content)
   }
 
   package var runsDroppedCandidate: Bool {
     live.isOnTrial && turns.channel != nil && !live.isRunning(named) && !live.isRunning(goal)
   }
 
-  /// Whether the candidate was dropped, and the channel's version has failed too, as when the candidate was meant to fix it.
-  /// The machine neither keeps the candidate nor starts that version again, but returns to its good tree, in its turn.
+  /// Whether the candidate was dropped, and the machine refuses the channel's version, or that has failed too. The machine
+  /// neither keeps the candidate nor starts that version, but returns to its good tree, in its turn.
   var owesReturn: Bool {
     guard live.isOnTrial, isServing, live.hasOtherGoodTree(channel: comparableVersion),
       turns.abandonedTree != live.current?.name
     else { return false }
     guard let named, goal == named, !live.isRunning(named) else { return false }
+    if live.isHolding { return live.triesCandidateInHold }
     return live.failures.rejection(of: named) != nil || retries.failure?.content == named
   }
 
@@ -176,11 +187,11 @@ package struct TurnRules: Sendable {
     return report
   }
 
-  /// `nil` if the machine takes no turns.
+  /// `nil` if the machine takes no turns. One that holds goes first, like an unhealthy one.
   var idleReport: TurnReport? {
     let isHealthy =
       live.service.failure == nil && live.liveExec?.failure == nil && live.service.checkFailureStart == nil
-    return settings.turnName.map { TurnReport(of: $0, isHealthy: isHealthy) }
+    return settings.turnName.map { TurnReport(of: $0, isHealthy: isHealthy && !live.isHolding) }
   }
 
   private func standing(in rollout: BatchRollout) -> TurnReport.Standing {
@@ -206,7 +217,11 @@ package struct TurnRules: Sendable {
       if let reason = live.liveExec?.failure { return settings.execProblem(reason) }
       if let reason = live.service.failure, content == turns.rollout?.candidate { return reason }
     }
-    let reported = [retries.obstacle, retries.postponed, retries.failure].compactMap(\.self)
+    // A candidate may have the content of the version that the machine holds back.
+    let isChosenAgain =
+      live.isHolding && content == turns.rollout?.candidate && retries.obstacle?.content != content
+    let reported = [isChosenAgain ? nil : retries.obstacle, retries.postponed, retries.failure].compactMap(
+      \.self)
     return reported.first { $0.content?.hasSameRoot(as: content) == true }?.message
   }
 }
