@@ -135,7 +135,7 @@ def lost(pool, source):
     require(run_json("check", "--data-dir", survivor.data_dir)["group"] != found["group"], "the group has its old id")
     survivor.start()
     others[0].start()
-    wait_until(lambda: "belongs to group" in survivor.messages() + others[0].messages(), 30, "a refusal of the former member")
+    wait_until(lambda: "is fenced" in others[0].messages(), 30, "the fence of the former member")
     run("verify", source, "--keyspace", "set", server=survivor)
     others[0].kill()
     shutil.rmtree(others[0].data_dir)

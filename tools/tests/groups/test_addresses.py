@@ -63,15 +63,15 @@ def restored(original, directory):
 @pytest.mark.parametrize("advertises", [True, False])
 def test_forced_group_redirects_to_its_own_address(stopped, tmp_path, advertises):
     copy = restored(stopped.replicas[0], tmp_path / "restored")
-    with occupied(stopped):
-        if advertises:
-            copy.port = free_port()
-            copy.arguments += ("--advertise", f"localhost:{copy.port}")
-        with copy, Server(tmp_path / "new", "--node-id", "4", "--join", *ELECTION) as new:
-            run("member", "add", f"4={new.address}", "--promote", server=copy)
-            run("put", "k", "drill", server=new)
-            assert run("get", "k", server=copy).stdout == "drill"
-            assert addresses(new) == [f"localhost:{copy.port}" if advertises else copy.address, new.address]
+    if advertises:
+        copy.port = free_port()
+        copy.arguments += ("--advertise", f"localhost:{copy.port}")
+    # Forcing asks the former members once, before the copy is ready.
+    with copy, occupied(stopped), Server(tmp_path / "new", "--node-id", "4", "--join", *ELECTION) as new:
+        run("member", "add", f"4={new.address}", "--promote", server=copy)
+        run("put", "k", "drill", server=new)
+        assert run("get", "k", server=copy).stdout == "drill"
+        assert addresses(new) == [f"localhost:{copy.port}" if advertises else copy.address, new.address]
 
 
 def test_member_survives_calls_from_a_group_restored_from_its_backup(stopped, tmp_path):
