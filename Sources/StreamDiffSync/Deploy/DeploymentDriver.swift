@@ -13,6 +13,9 @@ final class DeploymentDriver: RoundDriver {
   private let channel: ChannelMemory?
   private let state: AsyncCondition<DeploymentMachine>
   private let audit: Mutex<DestinationAudit?> = Mutex(nil)
+  private let deaths: DeathCounter
+  private let hasReadDeaths: Atomic<Bool> = Atomic(false)
+  private let hasReportedDeaths: Atomic<Bool> = Atomic(false)
 
   /// `TreeSwitcher` refuses a destination that is no path, before anything touches the site.
   init(_ job: PullJob, _ deploying: DeploymentOptions, _ channel: ChannelMemory?) {
@@ -20,6 +23,7 @@ final class DeploymentDriver: RoundDriver {
     self.deploying = deploying
     self.channel = channel
     site = DeploymentSite(at: job.destination.name, under: job.options.claim)
+    deaths = DeathCounter(ofDeploymentAt: job.destination.name)
     state = AsyncCondition(DeploymentMachine(Self.settings(of: job, deploying)))
   }
 
@@ -87,18 +91,30 @@ final class DeploymentDriver: RoundDriver {
       var round = try await PullRound(self, options)
       let found = await site.inspect()
       noteChannel()
-      update { $0.begin(at: found, now: now) }
+      let earlierDeaths = await readDeaths()
+      update { machine in
+        machine.begin(at: found, now: now)
+        if let earlierDeaths, !machine.live.isRunning(earlierDeaths.content) {
+          machine.noteDeaths(earlierDeaths)
+        }
+      }
       var interruption: (any Error)?
       await source.beginRound(in: PullSpace(of: job.destination, options))
       do {
         if options.isDryRun {
           try await preview(&round)
         } else {
-          try await step(&round, isOffline: isOffline)
+          // The process may have to end before its step does, and that is no death.
+          try await withTaskCancellationHandler {
+            try await step(&round, isOffline: isOffline)
+          } onCancel: {
+            deaths.end()
+          }
         }
       } catch {
         interruption = error
       }
+      if deaths.isRunning { await FileThreads.run { self.deaths.end() } }
       await site.saveCache()
       await round.source.close(after: interruption ?? round.error, isDone: round.pulled != nil)
       round.endTransfer()
@@ -164,6 +180,33 @@ final class DeploymentDriver: RoundDriver {
     }
     let isHeldForSpace = cause == .diskFull && !machine.settings.follows
     return ClientFailure(isHeldForSpace ? .refused : .failed, message).caused(by: cause)
+  }
+
+  // MARK: Attempts that die
+
+  /// The failure that earlier processes have found, once. A restart then does not hide it.
+  private func readDeaths() async -> MachineReport.Failure? {
+    guard !job.options.isDryRun, !hasReadDeaths.exchange(true, ordering: .relaxed) else { return nil }
+    return await FileThreads.run { self.deaths.failure }
+  }
+
+  /// Marks the steps from a build to its switch as one attempt. Commands count their own starts, and a wait is no attempt.
+  func noteAttempt(at action: DeploymentAction, in deployment: Deployment) async {
+    guard let content = machine.target.content else { return }
+    let isLive = machine.live.isRunning(content)
+    switch action {
+    case .build, .reuseKeptTree, .reuseEditedTree, .freeSpace, .switchTree:
+      guard !isLive, !deaths.isRunning else { return }
+      let failure = await FileThreads.run { self.deaths.begin(content, in: deployment) }
+      guard let failure, !hasReportedDeaths.exchange(true, ordering: .relaxed) else { return }
+      observer.warn(failure.message)
+      update { $0.noteDeaths(failure) }
+      await reporter?.reportNow()
+    case .confirm: break
+    default:
+      guard isLive || deaths.isRunning else { return }
+      await FileThreads.run { isLive ? self.deaths.reset() : self.deaths.end() }
+    }
   }
 
   // MARK: Following

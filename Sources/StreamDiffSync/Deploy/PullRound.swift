@@ -160,6 +160,7 @@ struct PullRound: Sendable {
   private mutating func deploy(
     _ action: DeploymentMachine.Action, in deployment: Deployment
   ) async throws -> Event {
+    await driver.noteAttempt(at: action, in: deployment)
     if !exchange(&hasResumedSwitch, with: true) {
       await self.trees.resumeSwitch(in: deployment)
     }
