@@ -65,8 +65,11 @@ extension StreamDiffClient {
     guard let server = ServerAddress(address) else {
       throw ClientFailure(.failed, "its address is unknown")
     }
+    // A survey describes superseded members too.
+    var dialer = connection.dialer
+    dialer.memory = nil
     let client = try StreamDiffClient(
-      [server], dialer: connection.dialer, isPatient: false, readsLocally: false, notify: { _ in })
+      [server], dialer: dialer, isPatient: false, readsLocally: false, notify: { _ in })
     let status = try await client.closing { client in
       try await withDeadline(.now + timeout) {
         try await client.checkAccess()

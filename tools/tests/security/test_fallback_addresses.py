@@ -147,18 +147,24 @@ def test_a_machine_keeps_its_group_while_an_empty_server_has_the_first_address(f
                 machine.wait_for("six")
 
 
-def test_a_machine_leaves_a_first_host_that_was_forced_beside_its_group(first, tmp_path):
+def test_a_machine_ignores_a_removed_first_host_that_was_forced(first, tmp_path):
     token = first.invite("site")["token"]
     publish(first, "one")
     with joining(first, 2) as second, joining(first, 3) as third, Machine(tmp_path, token) as machine:
         first.operate("member", "add", f"2={second.address}", f"3={third.address}", "--promote")
         machine.wait_for_addresses(first, second, third)
         first.stop()
+        first.operate("member", "remove", "1", "--server", f"{second.address},{third.address}")
+        machine.wait_until(lambda: first.address not in saved(machine.state), "the list without the first host")
         publish(first, "two")
         machine.wait_for("two")
+        second.stop()
+        third.stop()
         force_new_group(first)
-        machine.wait_for_message("staying with the group")
-        publish(first, "three", "--server", second.address)
+        second.start()
+        third.start()
+        wait_until(lambda: "forced from a member that had been removed" in first.log_text(), 60, "the fence")
+        publish(first, "three")
         machine.wait_for("three")
         assert machine.stderr.read_text().count("staying with the group") == 1
         publish(first, "four")
@@ -193,15 +199,11 @@ def test_a_forced_survivor_is_used_only_at_its_former_address(first, tmp_path):
         machine.wait_for_message("does not continue the history")
         assert machine.page.read_text() == "two"
 
-        # The former members come back and elect a leader, without the survivor.
+        # The former members come back. One of them has the token's address.
         first.start()
         third.start()
-        publish(first, "old group", "--server", third.address)
-        machine.wait_for("old group")
-        wait_until(lambda: "node 2 refuses this replica" in first.log_text(), 60, "the refusal of a former peer")
-        first.kill()
-        third.kill()
-        publish(first, "three", "--server", second.address)
+        wait_until(lambda: all("is fenced" in each.log_text() for each in (first, third)), 60, "their fences")
+        publish(first, "three")
         machine.wait_for("three")
         machine.wait_for_addresses(second)
 

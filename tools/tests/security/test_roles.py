@@ -95,6 +95,7 @@ ALLOWED = {
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},
     "Peer/Patch": {"node"},
+    "Peer/Succession": {"node"},
 }
 
 
