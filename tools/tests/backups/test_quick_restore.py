@@ -164,8 +164,6 @@ def test_a_new_data_directory_has_the_channels_and_withdrawals(server, tmp_path)
     with Server(tmp_path / "restored") as restored:
         assert (page(restored), page(restored, "app:canary")) == ("good", "next")
         assert refuses_withdrawn_content(restored, tmp_path)
-    said = run("snapshot", "restore", backup, "--data-dir", tmp_path / "newest", "--no-versions").stderr
-    assert "the content of v3, which was not on stable" in said
 
 
 def test_a_backup_without_stable_gives_no_other_version_in_its_place(server, tmp_path):

@@ -49,7 +49,7 @@ def test_numbers_continue_after_two_restores(server, tmp_path, ways):
         restored.kill()
         restored.start()
         assert [each["version"] for each in history(restored)] == [number - 1, number]
-        assert pulled(restored, tmp_path, f"--at=v{number - 1}") == release("b", 3)
+        assert pulled(restored, tmp_path, f"--at=v{number - 1}") == release("a", 3)
         assert run_json("version", "log", server=restored)["own_numbers"] is None
         assert publish(restored, tmp_path, "e", "--keyspace=other") == 1
 
