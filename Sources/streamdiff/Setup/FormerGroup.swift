@@ -41,11 +41,17 @@ struct FormerGroup {
   /// Refuses a restore at an address of a group that has a quorum, and warns of one at any other address.
   func check() async throws {
     guard !contacts.isEmpty else { return }
-    guard let (members, announced) = try? await withDeadline(.now + Self.timeout, { try await ask() }) else {
-      return
+    var addresses = tokenAddresses.map(\.description)
+    let living: String
+    do {
+      let answer = try await withDeadline(.now + Self.timeout) { try await ask() }
+      guard let (members, announced) = answer else { return }
+      addresses += members + announced
+      living = "the group at \(members.joined(separator: ", ")) still has a quorum"
+    } catch {
+      guard ClientFailure(error).kind == .refused, let member = try await denyingMember() else { return }
+      living = "the group that has barred or revoked this host's key still runs at \(member)"
     }
-    let addresses = members + announced + tokenAddresses.map(\.description)
-    let living = "the group at \(members.joined(separator: ", ")) still has a quorum"
     if addresses.contains(where: { $0.lowercased() == "\(setup.address)".lowercased() }) {
       throw ClientFailure.unchanged(
         "\(living), and its machines look for it at \(setup.address). To add this host again, use `streamdiff invite "
@@ -55,6 +61,14 @@ struct FormerGroup {
     Output.complain(
       "warning: \(living), and this restore starts a separate one: let no address in the tokens lead to this host"
     )
+  }
+
+  private func denyingMember() async throws -> ServerAddress? {
+    let probe = try AccessProbe(files)
+    for server in contacts {
+      if case .denied = await probe.ask(server) { return server }
+    }
+    return nil
   }
 
   private func ask() async throws -> (members: [String], announced: [String]) {
