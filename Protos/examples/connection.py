@@ -3,13 +3,13 @@
 import argparse
 import base64
 import os
+import queue
 import struct
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import grpc
-
 from checksums import crc32c
 
 Metadata = tuple[tuple[str, str], ...]
@@ -18,6 +18,8 @@ Metadata = tuple[tuple[str, str], ...]
 RELAY: Metadata = (("streamdiff-relay", "yes"),)
 DEFAULT_SERVER = os.environ.get("STREAMDIFF_SERVER", "127.0.0.1:7400").split(",")[0]
 TOKEN_PREFIX = b"sdtoken1"
+HEALTH_TIMEOUT_SECONDS = 10
+SERVING = b"\x08\x01"  # an encoded HealthCheckResponse
 
 
 class Failure(Exception):
@@ -26,7 +28,7 @@ class Failure(Exception):
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("connection")
-    group.add_argument("--server", metavar="HOST:PORT", help=f"default: the token's first server, or {DEFAULT_SERVER}")
+    group.add_argument("--server", metavar="HOST:PORT", help=f"default: the token's servers, or {DEFAULT_SERVER}")
     group.add_argument("--token-file", type=Path, metavar="FILE", help="default: the token in STREAMDIFF_TOKEN")
     group.add_argument("--tls-ca", type=Path, metavar="FILE", help="the certificate of the server's CA")
     group.add_argument("--tls-cert", type=Path, metavar="FILE", help="this client's certificate")
@@ -39,14 +41,21 @@ def connect(options: argparse.Namespace) -> grpc.Channel:
     if any(files):
         if not all(files) or options.token_file:
             raise Failure("give either --token-file, or all of --tls-ca, --tls-cert and --tls-key")
-        server, credentials = DEFAULT_SERVER, grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
+        servers, credentials = [DEFAULT_SERVER], grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
     elif options.token_file:
-        server, credentials = _decode_token(options.token_file.read_bytes())
+        servers, credentials = _decode_token(options.token_file.read_bytes())
     elif "STREAMDIFF_TOKEN" in os.environ:
-        server, credentials = _decode_token(os.fsencode(os.environ["STREAMDIFF_TOKEN"]))
+        servers, credentials = _decode_token(os.fsencode(os.environ["STREAMDIFF_TOKEN"]))
     else:
         return grpc.insecure_channel(options.server or DEFAULT_SERVER)
-    return grpc.secure_channel(options.server or server, credentials)
+    if options.server:
+        servers = [options.server]
+    channels = [grpc.secure_channel(server, credentials) for server in servers]
+    chosen = channels[0] if len(channels) == 1 else _first_serving(channels)
+    for channel in channels:
+        if channel is not chosen:
+            channel.close()
+    return chosen
 
 
 def run(main: Callable[[], None]) -> None:
@@ -60,8 +69,26 @@ def run(main: Callable[[], None]) -> None:
         sys.exit(f"{name}: {error}")
 
 
-def _decode_token(text: bytes) -> tuple[str, grpc.ChannelCredentials]:
-    """Returns the token's first server and its credentials. Directories.md specifies the format."""
+def _first_serving(channels: list[grpc.Channel]) -> grpc.Channel:
+    """Asks all members at once. If none serves, it prefers one that answers, whose error says more."""
+    answers: queue.SimpleQueue[grpc.Future] = queue.SimpleQueue()
+    checks = {}
+    for channel in channels:
+        check = channel.unary_unary("/grpc.health.v1.Health/Check").future(b"", HEALTH_TIMEOUT_SECONDS)
+        checks[check] = channel
+        check.add_done_callback(answers.put)
+    fallback = channels[0]
+    for _ in channels:
+        check = answers.get()
+        if check.code() == grpc.StatusCode.OK and check.result() == SERVING:
+            return checks[check]
+        if check.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+            fallback = checks[check]
+    return fallback
+
+
+def _decode_token(text: bytes) -> tuple[list[str], grpc.ChannelCredentials]:
+    """Returns the token's servers and its credentials. Directories.md specifies the format."""
     try:
         data = base64.b64decode(text.strip().removeprefix(TOKEN_PREFIX) + b"==")
         if data[-4:] != struct.pack("<I", crc32c(data[:-4])):
@@ -79,7 +106,7 @@ def _decode_token(text: bytes) -> tuple[str, grpc.ChannelCredentials]:
         private_key=_pem("EC PRIVATE KEY", key),
         certificate_chain=_pem("CERTIFICATE", certificate),
     )
-    return servers.decode().split(",")[0], credentials
+    return servers.decode().split(","), credentials
 
 
 def _pem(label: str, der: bytes) -> bytes:

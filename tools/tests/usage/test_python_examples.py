@@ -6,6 +6,7 @@ import os
 import queue
 import random
 import re
+import socket
 import subprocess
 import sys
 import threading
@@ -14,10 +15,9 @@ from pathlib import Path
 
 import grpc
 import pytest
-from google.protobuf import text_format
-
 import sync_client
 from certificates import Authority
+from google.protobuf import text_format
 from initialized_server import InitializedServer
 from stock_files import module
 from streamdiff_tools import ROOT, Server, free_port, keyspace, run, run_json
@@ -271,6 +271,12 @@ def test_tokens(tmp_path, examples, monkeypatch):
         examples.stream(server.address, {}, SMALL, "--token-file", token)
         monkeypatch.setenv("STREAMDIFF_TOKEN", server.invite("default")["token"])
         assert "entries: 3," in examples.run("pull_snapshot.py", "default", examples.saved)
+        closed, silent = free_port(), free_port()
+        servers = f"127.0.0.1:{closed},127.0.0.1:{silent},{server.address}"
+        monkeypatch.setenv("STREAMDIFF_TOKEN", server.invite("default", "--server", servers)["token"])
+        with socket.create_server(("127.0.0.1", silent)):
+            assert "entries: 3," in examples.run("pull_snapshot.py", "default", examples.saved)
+    assert "UNAVAILABLE" in examples.run("pull_snapshot.py", "default", examples.saved, code=1)
 
 
 def test_mistakes_get_a_message(server, examples):
