@@ -34,6 +34,7 @@ class Connection:
         self.client = client
         self.server = socket.socket()
         self.is_cut = False
+        self.delay = 0.0  # seconds each way, which a fault may add to those of the proxy
         self._ports = [f"{address[1]:04X}" for address in (client.getpeername(), client.getsockname())]
 
     def cut(self, reset: bool = False) -> None:
@@ -99,9 +100,10 @@ class Stream:
                 self._delayed.shutdown()
 
     def _after_delay(self, action: Callable[[], None]) -> None:
-        if not self._proxy.delay and not self._delayed:
+        delay = self._proxy.delay + self.connection.delay
+        if not delay and not self._delayed:
             return action()
-        due = time.monotonic() + self._proxy.delay
+        due = time.monotonic() + delay
 
         def act() -> None:
             time.sleep(max(0.0, due - time.monotonic()))

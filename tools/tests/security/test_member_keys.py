@@ -2,17 +2,15 @@
 
 import contextlib
 import json
-import shlex
 import shutil
 import tarfile
 
 import pytest
-
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from invited_member import InvitedMember
 from streamdiff_tools import ROOT, Server, wait_until
-from token_group import admits, copy_setup, key_flags, key_reads, listed_keys, stored_records
+from token_group import admits, copy_setup, key_reads, listed_keys, stored_records
 
 
 @pytest.fixture
@@ -32,10 +30,6 @@ def invite(setup, *arguments, code=0):
     return command("invite", *arguments, "--setup", setup, code=code)
 
 
-def printed_command(removal):
-    return shlex.split(removal.stderr.split("`")[1])[1:]
-
-
 def test_a_removed_member_loses_all_its_keys_and_its_host_can_return(running, tmp_path):
     first = running.enter_context(InitializedServer(tmp_path))
     second = joined(running, first, "second")
@@ -49,14 +43,16 @@ def test_a_removed_member_loses_all_its_keys_and_its_host_can_return(running, tm
     first.invite("--revoke", spare["name"])
     assert not admits(second, spare) and key_reads(first, second.setup)
 
-    stolen = copy_setup(second, tmp_path / "stolen")
-    revocation = printed_command(first.operate("member", "remove", 2))
+    # The group bars only keys that it has seen, and nobody has used this line.
+    unused = tmp_path / "unused.token"
+    unused.write_text(first.invite("--member", second.address)["token"])
+    first.operate("member", "remove", 2)
     second.process.wait(60)
-    with BackgroundCommand(tmp_path, "watch", "--json", *key_flags(stolen), server=first) as watch:
+    with BackgroundCommand(tmp_path, "watch", "--json", "--token-file", unused, server=first) as watch:
         watch.wait_until(lambda: first.operate("put", "key", "value") and watch.lines(), "a change", pause=0.2)
-        command(*revocation, "--setup", first.setup)
+        first.invite("--revoke", "member-2")
         assert watch.process.wait(60) == 5
-    assert not key_reads(first, stolen)
+    assert not key_reads(first, second.setup)
     assert listed_keys(first.setup)[used] == "revoked"
 
     shutil.rmtree(second.setup / "data")
@@ -86,7 +82,8 @@ def test_another_host_revokes_the_first_and_a_restore_keeps_that(running, tmp_pa
     shutil.copy(first.setup / "ca.key", second.setup)
     second_host = ("--setup", second.setup)
     assert "does not answer" in command("invite", "--revoke=member-1", *second_host, code=5).stderr
-    command(*printed_command(first.operate("member", "remove", 1, "--server", second.address)), *second_host)
+    first.operate("member", "remove", 1, "--server", second.address)
+    command("invite", "--revoke=member-1", "--server", f"{second.address},{third.address}", *second_host)
     assert not key_reads(third, original) and not key_reads(third, first.setup)
 
     first.operate("snapshot", "export", tmp_path / "backup.sdx", "--server", second.address)
