@@ -12,6 +12,6 @@ jobs:
     # The tests mount file systems and create network namespaces.
     container: {image: "swift:6.3.1-bookworm", options: --privileged --init}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0}
       - run: git config --global --add safe.directory "$PWD" && .ci/run
