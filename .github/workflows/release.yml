@@ -12,10 +12,13 @@ jobs:
         architecture: [amd64, arm64]
     # The checks install the packages in chroots and virtual machines.
     container: {image: "swift:6.3.1-bookworm", options: --privileged --init}
+    env:
+      # On this day, sid had Swift 6.2.3 for both architectures, and Debian 11 had not moved to the archive.
+      DEBIAN_MIRROR: http://snapshot.debian.org/archive/debian/20261030T120000Z
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD" && tools/release "$GITHUB_REF_NAME" ${{ matrix.architecture }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: "${{ matrix.architecture }}", path: .build/release-files, include-hidden-files: true}
   attach:
     needs: build
@@ -23,7 +26,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {merge-multiple: true}
       - run: cat ./*.sha256 | tee SHA256SUMS | sha256sum --check && rm ./*.sha256
       - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --notes 'See CHANGELOG.md.' ./*

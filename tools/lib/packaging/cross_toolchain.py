@@ -59,10 +59,12 @@ def check_swift_versions(compiler: Suite, runtime: Suite) -> None:
 def _fetch(toolchain: Path, state: Path) -> None:
     compiler, runtime = Suite("sid", "amd64", state / "compiler"), Suite("sid", "arm64", state / "runtime")
     check_swift_versions(compiler, runtime)
-    unpack(compiler.download(SWIFT + COMPILER_LIBRARIES), toolchain / "compiler")
     libraries = Suite("bookworm", "arm64", state / "libraries").download(LIBRARIES, with_dependencies=True)
     libraries += Suite("trixie", "arm64", state / "newer").download(NEWER_LIBRARIES)
     unpack(libraries + runtime.download(SWIFT), toolchain / "root")
+    # The compiler for arm64 hosts comes with the static runtime. It goes before the next download, to save disk space.
+    shutil.rmtree(toolchain / "root/usr/libexec/swift/bin")
+    unpack(compiler.download(SWIFT + COMPILER_LIBRARIES), toolchain / "compiler")
     unpack(Suite("bookworm", "amd64", state / "tools").download(HOST_TOOLS), toolchain / "tools")
     _collect_library_versions(toolchain / "root")
     # The linker looks for the runtime's start file here.
