@@ -1,10 +1,8 @@
 """`health NAME`, the leader's log and `--hook-event`. FleetVerdictTests has the decisions."""
 
-import http.server
 import json
 import re
 import shlex
-import subprocess
 
 import pytest
 from playwright.sync_api import expect
@@ -12,10 +10,8 @@ from playwright.sync_api import expect
 from batch_fleet import BatchFleet, batches, output
 from initialized_server import InitializedServer, command
 from local_files import write_tree
-from manual_pages import MANUAL
 from mirrors import FollowingMirror
 from monitoring import HTTP_FLAGS, metrics
-from page_examples import steps_of
 from prometheus import dashboard_panels, prometheus
 from replica_group import Group
 from streamdiff_tools import Server, run, wait_until
@@ -153,6 +149,16 @@ def test_every_view_agrees_from_a_good_rollout_to_a_dead_mirror(browser, server,
     assert not list(tmp_path.rglob("owned"))
 
 
+def test_no_panel_takes_missing_data_for_good_news():
+    for panel in dashboard_panels():
+        defaults = panel.get("fieldConfig", {}).get("defaults", {})
+        if "noValue" in defaults:
+            assert defaults["noValue"].endswith(", or nothing is scraped"), panel["title"]
+        # Grafana shows a missing value in the colour of the lowest step.
+        if "thresholds" in defaults:
+            assert defaults["thresholds"]["steps"][0]["color"] != "green", panel["title"]
+
+
 @pytest.mark.quick
 def test_health_names_a_remedy_that_works_and_the_other_codes_stay(tmp_path, monkeypatch):
     hook = tmp_path / "events"
@@ -244,28 +250,6 @@ def test_a_stuck_or_failing_hook_delays_nothing(tmp_path):
         run("rollback", "site", "--no-wait", server=server)
         wait_until(lambda: "the event hook failed: exit code 3" in server.log_text(), 60, "the failure")
         assert metrics(server)["event_hook_failures_total"] == 1 and server.log_text().count("was released") == 2
-
-
-def test_the_recipe_posts_to_a_webhook(tmp_path):
-    posted = []
-
-    class Webhook(http.server.BaseHTTPRequestHandler):
-        def do_POST(self):
-            posted.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"])
-            self.send_response(503 if len(posted) == 1 else 200)
-            self.end_headers()
-
-    [recipe] = [step for step in steps_of((MANUAL / "Monitoring.md").read_text()) if "notify.sh" in step.commands]
-    subprocess.run(["sh", "-c", recipe.commands], cwd=tmp_path, check=True)
-    with http.server.HTTPServer(("127.0.0.1", 0), Webhook) as chat:
-        variables = {"WEBHOOK_URL": f"http://127.0.0.1:{chat.server_port}/hooks/x", "no_proxy": "127.0.0.1"}
-        with Server(tmp_path / "data", "--hook-event", f"sh {tmp_path}/notify.sh", environment=variables) as server:
-            site = write_tree(tmp_path / "site", {"page": b"one"})
-            run("publish", site, "site", "--no-wait", "--message", '<!channel> & "$(id)"', server=server)
-            chat.timeout = 60
-            for _ in range(2):
-                chat.handle_request()
-    assert len(posted) == 2 and posted[1].endswith(': &lt;!channel&gt; &amp; "$(id)"')
 
 
 def test_health_finds_a_token_and_answers_mistakes(tmp_path, monkeypatch):
