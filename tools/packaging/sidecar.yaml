@@ -7,6 +7,8 @@ data:
   default.conf: |
     server {
       listen 8080;
+      # A redirect must not name this port or scheme, which visitors behind an Ingress cannot reach.
+      absolute_redirect off;
       root /deploy/site/current;
     }
 ---

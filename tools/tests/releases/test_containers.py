@@ -1,6 +1,7 @@
 """Replays the compose file and the sidecar manifest, with the manual's commands and a directory for each volume."""
 
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -14,12 +15,14 @@ import yaml
 from background_command import BackgroundCommand
 from local_files import write_tree
 from manual_pages import MANUAL
+from object_stores import Nginx
 from streamdiff_tools import BINARY, ROOT, free_port, run, wait_until
 
 PACKAGING = ROOT / "tools/packaging"
 DOCKERFILE = (PACKAGING / "Dockerfile").read_text()
 SERVICES = yaml.safe_load((PACKAGING / "compose.yaml").read_text())["services"]
-POD = list(yaml.safe_load_all((PACKAGING / "sidecar.yaml").read_text()))[-1]["spec"]["template"]["spec"]
+SETTINGS, DEPLOYMENT = yaml.safe_load_all((PACKAGING / "sidecar.yaml").read_text())
+POD = DEPLOYMENT["spec"]["template"]["spec"]
 SIDECAR = POD["initContainers"][0]
 
 
@@ -62,7 +65,11 @@ class Engine(contextlib.ExitStack):
 
     def follow(self, heading):
         for line in commands(heading):
-            line, _, output = line.partition(" > ")
+            output = None
+            # Each file that these commands write holds a secret.
+            if private := re.fullmatch(r"\(umask 077; (.*) > (\S+)\)", line):
+                line, output = private.groups()
+            assert " > " not in line
             match [word for word in shlex.split(line) if word not in ("--rm", "-T")]:
                 case ["docker", "compose", "run", "--entrypoint", program, service, *words]:
                     self.run(service, [program, *words], output)
@@ -113,6 +120,17 @@ def test_a_server_from_compose_feeds_a_sidecar(tmp_path, monkeypatch):
         engine.sidecar.process.terminate()
         engine.sidecar.process.wait(60)
         run("health", "site", *operator)
+
+
+def test_the_sidecars_nginx_redirects_without_its_own_port_and_scheme(tmp_path):
+    block = re.fullmatch(r"server \{(.*)\}\n", SETTINGS["data"]["default.conf"], re.S)[1]
+    directives = re.sub(r"^ *(listen|root) .*", "", block, flags=re.M)
+    site = write_tree(tmp_path / "site", {"pages/index.html": b"page"})
+    with Nginx(tmp_path / "nginx", site, directives=directives) as nginx:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", nginx.port, timeout=60)) as connection:
+            connection.request("GET", "/pages", headers={"Host": "www.example.com"})
+            response = connection.getresponse()
+    assert (response.status, response.headers["Location"]) == (301, "/pages/")
 
 
 def test_the_examples_name_this_release():
