@@ -46,6 +46,13 @@ package protocol BackupSource: Sendable {
 
   /// Runs `body` with a view that has every write acknowledged before the call.
   func withView<Value>(_ body: (LeasedView, @escaping Pull) async throws -> Value) async throws -> Value
+
+  /// What the server has said of forced groups, up to the latest view.
+  var succession: GroupSuccession { get }
+}
+
+extension BackupSource {
+  package var succession: GroupSuccession { GroupSuccession() }
 }
 
 extension ViewClient: BackupSource {
@@ -239,7 +246,8 @@ package final class GroupBackup: Sendable {
     }
     return Succession.gap(
       between: Succession.Point(index: index, history: history),
-      seen: confirmed?.version == previous.version ? confirmed?.point : nil, and: view)
+      seen: confirmed?.version == previous.version ? confirmed?.point : nil, and: view,
+      among: source.succession)
   }
 
   private func refusal(of previous: RepositoryManifest, because gap: String) -> ClientFailure {

@@ -11,9 +11,13 @@ enum Succession {
   }
 
   /// Why a state cannot be shown to continue a version.
-  /// - Parameter seen: a later point than the version's, which is known to continue it.
+  /// - Parameters:
+  ///   - seen: a later point than the version's, which is known to continue it.
+  ///   - groups: what the server has said of forced groups.
   /// - Returns: `nil` if it continues the version.
-  static func gap(between version: Point, seen: Point?, and view: LeasedView) -> String? {
+  static func gap(between version: Point, seen: Point?, and view: LeasedView, among groups: GroupSuccession)
+    -> String?
+  {
     let index = view.manifest.index
     func ancestry(of point: Point) -> Ancestry {
       view.origin.ancestry(of: point.index, in: point.history?.epoch, applied: index)
@@ -24,7 +28,13 @@ enum Succession {
     case .shared: return nil
     case .unknown where isSameGroup: return nil
     case .forgotten where seen.map(ancestry) == .shared: return nil
-    case _ where !isSameGroup: return "it is from another group, or from this one before it was restored"
+    case _ where !isSameGroup:
+      guard let own = view.origin.group, let former = version.history,
+        let fork = groups.fork(of: own, from: former.group)
+      else { return "it is from another group, or from this one before it was restored" }
+      if fork.keeps(version.index, in: former.epoch, by: view.origin) { return nil }
+      return
+        "it is from before a failover, at index \(version.index.rawValue), and the forced survivor's log ended at \(fork.last.index.rawValue)"
     case .ahead:
       return
         "its index \(version.index.rawValue) is higher than the server's \(index.rawValue): the server was rolled back"

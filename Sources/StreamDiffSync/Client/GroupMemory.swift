@@ -1,5 +1,5 @@
 import NIOCore
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
@@ -180,6 +180,10 @@ package final class GroupMemory: Sendable {
 extension StreamDiffClient {
   /// `nil` if the client takes any group.
   package var groupMemory: GroupMemory? { connection.dialer.memory }
+}
+
+extension ViewClient {
+  package var succession: GroupSuccession { connection.dialer.memory?.known ?? GroupSuccession() }
 }
 
 extension PullOptions {

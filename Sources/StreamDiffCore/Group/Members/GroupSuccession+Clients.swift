@@ -26,6 +26,12 @@ extension GroupSuccession {
     return merged
   }
 
+  /// The forcing by which a group, or one of its ancestors, has left `former`.
+  package func fork(of group: GroupID, from former: GroupID) -> Forcing? {
+    guard let record = self[group] else { return nil }
+    return ancestry(of: record).compactMap(\.forcing).first { $0.former == former }
+  }
+
   /// A header line, `text`, and the CRC32C of those two lines in hexadecimal.
   package var file: [UInt8] { "\(Self.fileHeader)\n\(text)\n".addingChecksum(after: "") }
 
@@ -36,5 +42,14 @@ extension GroupSuccession {
       return nil
     }
     self = saved
+  }
+}
+
+extension GroupSuccession.Forcing {
+  /// Whether the survivor had the former group's log up to an index. The skipped indexes hide that from `ancestry`.
+  /// - Parameter origin: that of a state of the survivor's group.
+  package func keeps(_ index: LogIndex, in epoch: EpochID?, by origin: ExportOrigin) -> Bool {
+    // Logs that end in the same term have the same entries (Raft §5.3).
+    index <= last.index && origin.epochs.epochs.contains { $0.id == epoch && $0.term == last.term }
   }
 }
