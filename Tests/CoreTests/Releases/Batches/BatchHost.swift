@@ -10,6 +10,8 @@ struct BatchHost {
     let moves: [VersionLog.Move]
     /// The answer to `fallBack`, and the substitute for the channel's version.
     var fallback: MachineReport.Content?
+    /// A server continues only the history of its own group.
+    var position: HistoryTrail.Position?
   }
 
   static let startTimeout = Duration.seconds(60)
@@ -183,7 +185,11 @@ struct BatchHost {
     machine.target.tagState = TagState(naming: channel.named, moves: server.moves)
     if candidate != nil { machine.offeredCandidate() }
     if machine.rules.wantsSubstitute { machine.offeredSubstitute(server.fallback) }
-    return .resolved(hasTarget: true, nil, freeBytes: trees.isFull ? 0 : 1 << 30)
+    let followed = machine.query.followed.trail?.history.group
+    let position = server.position.map {
+      SourcePosition.server($0, continues: followed == nil || followed == $0.history.group)
+    }
+    return .resolved(hasTarget: true, position, freeBytes: trees.isFull ? 0 : 1 << 30)
   }
 
   private mutating func build(_ target: MachineReport.Content) -> DeploymentMachine.Event {

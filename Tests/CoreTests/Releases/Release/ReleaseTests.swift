@@ -145,6 +145,27 @@ import Testing
     #expect(publish(3).machine.undo?.version.number == 2 && server.marks.isEmpty)
   }
 
+  @Test func batchesRefuseOnlyToReleaseAllHoldsAtOnce() {
+    publish(1)
+    server.restore()
+    for offset in server.machines.indices {
+      let restored = server.machines[offset].report.running
+      server.machines[offset].report.failure = .init(.held, at: restored, message: "")
+      server.machines[offset].report.running = .init(version: 1, root: ReleaseContent(id: 9).root)
+      server.machines[offset].report.turn = TurnReport(place: UInt64(offset))
+    }
+    func action(publishing id: UInt64) -> ReleaseMachine.Action {
+      var job = ReleaseJob(.publish(via: nil), ReleaseContent(id: id))
+      job.machine = ReleaseMachine(.publish(via: nil), on: .stable, batches: BatchPolicy(size: .machines(1)))
+      job.run(on: &server, until: "move")
+      return job.machine.action
+    }
+    let labels = server.machines.map(\.report.label)
+    #expect(action(publishing: 1) == .finish(.refused(.holding(labels, on: .stable))))
+    guard case .move(let move) = action(publishing: 2) else { return #expect(Bool(false), "no move") }
+    #expect(move.pacing?.movesFirst == false)
+  }
+
   @Test func equalContentStillReachesTheCanaries() {
     server.addMachines(1, on: .canary)
     publish(1)
