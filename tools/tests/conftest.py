@@ -80,6 +80,13 @@ def own_cache(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path_factory.mktemp("cache") / "scans"))
 
 
+@pytest.fixture(autouse=True)
+def no_forced_groups():
+    """A client sends what it remembers of forced groups, which must not add to the bytes that a later test counts."""
+    for path in Path(os.environ["XDG_STATE_HOME"]).glob("streamdiff/addresses/*.groups"):
+        path.unlink(missing_ok=True)
+
+
 @pytest.fixture
 def small_disk(tmp_path):
     """Returns a function that mounts a tmpfs of so many MiB."""

@@ -1,0 +1,111 @@
+"""Clients and machines stay with a forced survivor, also while its former group runs and is not fenced."""
+
+import shutil
+
+import pytest
+
+from initialized_server import command
+from retries import eventually
+from streamdiff_tools import freeze, run, run_json, wait_until
+from two_sites import KEYSPACE, Machine, TwoSites
+
+
+@pytest.fixture
+def sites(tmp_path):
+    """One voter in the east, a learner in the west, and a machine that runs "one"."""
+    with TwoSites(tmp_path) as running:
+        running.add(running.west, "--learner")
+        running.add_machines(1)
+        running.publish("one")
+        running.await_page("one")
+        running.await_agreement()
+        yield running
+
+
+def publish(sites, page, member):
+    """Publishes as an operator who remembers nothing, once the member leads."""
+    source = sites.work / page
+    source.mkdir()
+    (source / "index.html").write_text(page)
+    variables = {"STREAMDIFF_TOKEN": sites.operator, "XDG_STATE_HOME": sites.work / f"{page}.state"}
+    command("status", "--wait", "--server", member.public, **variables)
+    command("publish", source, KEYSPACE, "--no-wait", "--server", member.public, **variables)
+
+
+def test_the_former_group_is_refused_until_a_pull_accepts_the_loss(sites, tmp_path):
+    (east,), (west,), (machine,) = sites.east, sites.west, sites.machines
+    backup = ("repo", "backup", tmp_path / "backups", "--all")
+    command("repo", "init", tmp_path / "backups")
+    sites.operate(*backup)
+    sites.await_agreement()
+    freeze(east.pid)
+    west.force()
+    publish(sites, "hotfix", west)
+    sites.await_page("hotfix")
+    east.kill()
+    assert "backed up v2" in sites.operate(*backup).stdout
+
+    # The east cannot reach the west, so nothing fences it.
+    west.stop()
+    east.start()
+    publish(sites, "stale", east)
+    refusal = sites.operate("put", "key", "lost", "--server", east.public, code=4).stderr
+    assert "has superseded" in refusal and "--accept-loss" in refusal
+    command("get", "key", "--server", east.public, code=1, STREAMDIFF_TOKEN=sites.operator)
+    sites.operate("status", "--server", east.public)
+
+    # DEST remembers too, so a machine needs no state directory for that.
+    machine.__exit__()
+    shutil.rmtree(tmp_path / f"{machine.name}.state")
+    once = ("deploy", KEYSPACE, machine.dest, "--once", "--token-file", tmp_path / "machines.token")
+    assert "has superseded" in command(*once, code=4, XDG_STATE_HOME=tmp_path / "once.state").stderr
+    with Machine(tmp_path, machine.name, tmp_path / "machines.token") as rebooted:
+        rebooted.wait_until(lambda: "has superseded" in rebooted.stderr.read_text(), "the refusal")
+        assert rebooted.page() == "hotfix"
+        command(*once, "--accept-loss", XDG_STATE_HOME=tmp_path / "once.state")
+        assert rebooted.page() == "stale"
+        publish(sites, "later", east)
+        rebooted.wait_until(lambda: rebooted.page() == "later", "the service to follow")
+
+
+def test_a_fenced_member_sends_clients_on_and_machines_follow_its_return(sites, tmp_path):
+    (east,), (west,) = sites.east, sites.west
+    east.kill()
+    west.force()
+    publish(sites, "hotfix", west)
+    sites.await_page("hotfix")
+    east.start()
+    wait_until(lambda: "is fenced" in east.log_text(), 60, "the fence")
+    # The operator's token names only the east.
+    fresh = command("get", "index.html", "--in", KEYSPACE, STREAMDIFF_TOKEN=sites.operator, XDG_STATE_HOME=tmp_path)
+    assert fresh.stdout == "hotfix"
+
+    west.stop()
+    successor = west.group()
+    west.start()
+    east.force(successor)
+    wait_until(lambda: "is fenced" in west.log_text(), 60, "the fence")
+    publish(sites, "home", east)
+    sites.await_page("home")
+
+
+def test_a_client_without_a_token_remembers_the_survivor(group, tmp_path, monkeypatch):
+    first, second, west = group.replicas
+    eventually("put", "flag", "on", server=group)
+    group.agreed()
+    for member in group.replicas:
+        member.stop()
+    west.arguments = (*west.arguments, "--force-new-group", run_json("check", "--data-dir", west.data_dir)["group"])
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    eventually("put", "flag", "off", server=west.start())
+    west.stop()
+
+    first.start()
+    second.start()
+    assert "has superseded" in run("put", "flag", "stale", server=first, codes=(4,)).stderr
+    refusal = run("get", "flag", "--consistency=local", server=first, codes=(4,)).stderr
+    (saved,) = tmp_path.glob("state/streamdiff/addresses/*.groups")
+    assert str(saved) in refusal
+    saved.write_bytes(saved.read_bytes()[:-2])
+    fresh = eventually("get", "flag", server=first)
+    assert fresh.stdout == "on" and "damaged record of forced groups" in fresh.stderr
