@@ -5,7 +5,7 @@ import StreamDiffCore
 /// A file that appears at its path complete, or not at all. Only its owner can read it at first.
 final class PendingFile: Sendable {
   /// O_TMPFILE, which Swift does not import.
-  private static let unnamed = 0o20_000_000 | O_DIRECTORY
+  static let unnamed = 0o20_000_000 | O_DIRECTORY
 
   let file: OpenFile
   /// The destination.

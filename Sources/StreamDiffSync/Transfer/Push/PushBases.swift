@@ -30,6 +30,23 @@ struct PushBases: Sendable {
 
   // MARK: Before the push
 
+  /// Begins the copy of a keyspace's first release. A later release has machines to wait for, and an earlier copy to read.
+  func begin(
+    _ copy: EarlyCopy, of found: [FoundEntry], in location: TreeLocation, for release: PendingRelease
+  ) {
+    guard options.baseKeeping == .automatic, !options.isDryRun else { return }
+    copy.begin(copying: found, in: location) {
+      guard let baseline = try? await release.baseline(), !baseline.hasVersion else { return nil }
+      return await FileThreads.run {
+        let cache = options.cacheDirectory(
+          outside: location.file == nil ? location.path : nil, excluding: .none)
+        return cache.flatMap {
+          BaseStore(in: $0, for: keyspace, at: client.destination).directoryForEarlyCopy(of: found)
+        }
+      }
+    }
+  }
+
   /// - Parameter early: the session that may have begun during the scan.
   func choose(for local: LocalSource, as format: SourceFormat, beside early: EarlyPush?) async throws
     -> Choice
@@ -214,7 +231,9 @@ struct PushBases: Sendable {
   // MARK: After the push
 
   /// Records the source of a complete push, and renews or removes its copy. A failure only costs the next patch.
-  func remember(_ attempt: PushAttempt, _ choice: Choice, in result: inout PushResult) async throws {
+  func remember(_ attempt: PushAttempt, _ choice: Choice, early: EarlyCopy, in result: inout PushResult)
+    async throws
+  {
     guard case .directory(let source) = attempt.local else { return }
     let isPatched = result.isPatched && !result.isFallbackLarge
     guard let store = choice.store else {
@@ -243,7 +262,9 @@ struct PushBases: Sendable {
         store.nextCopy(.automatic, for: channel, replacing: baseline, sentBytes: sentBytes)
       }
       let comparison: BaseStore.Comparison = { [plan = attempt.log] in plan.replacedBytes(of: $0) }
-      result.updateCopy = { await store.update(copy, to: source, after: isPatched ? nil : comparison) }
+      result.updateCopy = {
+        await store.update(copy, to: source, early: early.result(), after: isPatched ? nil : comparison)
+      }
     }
     guard options.keepsBase else { return }
     do {

@@ -16,6 +16,7 @@ struct PushDriver {
   private var scanStart: UInt64 = UnfinishedFile.now
   /// Runs the session that may begin during a scan.
   private var earlySession: Task<Void, Never>?
+  private let earlyCopy: EarlyCopy = EarlyCopy()
   private var choice: PushBases.Choice = PushBases.Choice()
   /// Known after the first scan; `nil` unless the push is that of a release.
   private var baseline: Baseline?
@@ -152,7 +153,10 @@ struct PushDriver {
       options, for: purpose, format: format, session: transfer.session(.directory, exclusions), client: client
     )
     earlySession = early.map { early in Task { await early.run() } }
-    let local = try await transfer.scan(as: format, exclusions, beside: early, client)
+    let local = try await transfer.scan(as: format, exclusions, beside: early, client) {
+      [bases = self.bases, earlyCopy, purpose] found, location in
+      if let release = purpose.release { bases.begin(earlyCopy, of: found, in: location, for: release) }
+    }
     let hasBegun = early?.scanEnded(with: local) == true
     baseline = try await purpose.release?.baseline()
     try await options.afterScan?()
@@ -310,7 +314,7 @@ struct PushDriver {
       choice: choice, attempt: attempt, options: options, sendsPatches: client.sendsPatches,
       channel: progress.donor
     ).add(to: &result)
-    if result.isComplete { try await bases.remember(attempt, choice, in: &result) }
+    if result.isComplete { try await bases.remember(attempt, choice, early: earlyCopy, in: &result) }
     return result
   }
 

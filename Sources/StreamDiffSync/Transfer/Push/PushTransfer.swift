@@ -35,8 +35,10 @@ struct PushTransfer {
     bytecode = follow?.bytecode ?? BytecodeCheck()
   }
 
+  /// - Parameter didCheck: gets the entries of a directory before they are read, once their names have passed.
   func scan(
-    as format: SourceFormat, _ exclusions: Exclusions, beside early: EarlyPush?, _ client: any PushClient
+    as format: SourceFormat, _ exclusions: Exclusions, beside early: EarlyPush?, _ client: any PushClient,
+    didCheck: @escaping @Sendable ([FoundEntry], TreeLocation) -> Void
   )
     async throws -> LocalSource
   {
@@ -49,7 +51,7 @@ struct PushTransfer {
     let local = try await ClientFailure.readingSource {
       try await scan(
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
-        beside: early)
+        beside: early, didCheck: didCheck)
     }
     scanTime.withLock { $0 += start.duration(to: .now) - (early?.scanWait ?? .zero) }
     if case .records(let field) = format, case .entries(let records) = local, records.repeatedKeys > 0,
@@ -201,8 +203,10 @@ struct PushTransfer {
 
   private func scan(
     as format: SourceFormat, excluding exclusions: Exclusions, copying links: CopiedLinks?,
-    checking credentials: CredentialCheck?, beside early: EarlyPush?
+    checking credentials: CredentialCheck?, beside early: EarlyPush?,
+    didCheck: @escaping @Sendable ([FoundEntry], TreeLocation) -> Void
   ) async throws -> LocalSource {
+    let checkNames = checkOfNames(as: format, beside: early)
     var cache = options.cache
     cache.watched = follow?.tree
     for _ in 0..<Self.maximumScans {
@@ -223,7 +227,10 @@ struct PushTransfer {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
           cache: cache, isComplete: false, observer: observer, credentials: credentials,
-          didWalk: checkOfNames(as: format, beside: early), willRead: { early?.scanBegins($0) })
+          didWalk: { found, location in
+            try checkNames(found, location)
+            didCheck(found, location)
+          }, willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
       early?.abandon()

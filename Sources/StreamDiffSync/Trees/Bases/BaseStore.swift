@@ -129,7 +129,8 @@ struct BaseStore: Sendable {
 
   /// Makes a copy equal to `source`. See `KeptBase.update`.
   func write(
-    _ source: DirectorySource, to kept: KeptBase, mayEdit: Bool, meter: ScanMeter,
+    _ source: DirectorySource, to kept: KeptBase, early: UnnamedCopies? = nil, mayEdit: Bool,
+    meter: ScanMeter,
     lockTimeout: Duration = .seconds(60)
   ) async throws -> (bytes: UInt64, missing: [[UInt8]]) {
     let content = source.content
@@ -138,7 +139,7 @@ struct BaseStore: Sendable {
       allCopies.filter { $0.path != kept.path && PathText.exists($0.path) }
     }
     return try await kept.update(
-      to: source, beside: siblings, mayEdit: mayEdit, meter: meter, lockTimeout: lockTimeout
+      to: source, beside: siblings, early: early, mayEdit: mayEdit, meter: meter, lockTimeout: lockTimeout
     ) {
       isComplete in
       CopySummary(
@@ -172,17 +173,33 @@ struct BaseStore: Sendable {
     return kept.content(asBaseOf: source, readsFiles: false, meter: meter)
   }
 
+  /// Where a release may copy its files before it has read them.
+  /// - Returns: `nil` unless the keyspace has no copy, and this one will pay and fit.
+  func directoryForEarlyCopy(of found: [FoundEntry]) -> String? {
+    let bytes: UInt64 = found.reduce(0) { $0 + $1.bytes }
+    var volume = statvfs()
+    guard bytes >= CopyPolicy.leastEarlyBytes, CopyPolicy.isWorthKeeping(entries: found.count, bytes: bytes),
+      fileSizeLimit == .max, !allCopies.contains(where: { PathText.exists($0.path) }),
+      PrivateDirectory.create(cache),
+      statvfs(PathText.cString(cache), &volume) == 0
+    else { return nil }
+    return bytes
+      <= CopyPolicy.budget(freeBytes: UInt64(volume.f_bavail) * UInt64(volume.f_frsize), copiedBytes: 0)
+      ? cache : nil
+  }
+
   /// Brings an automatic copy up to date, if that pays and fits.
   /// - Parameter comparison: `nil` if the push had a patch.
   /// - Returns: `nil` if no copy is left, or another process is writing it.
-  func update(_ kept: KeptBase, to source: DirectorySource, after comparison: Comparison?) async -> KeptBase
-    .Report?
-  {
+  func update(
+    _ kept: KeptBase, to source: DirectorySource, early: UnnamedCopies?, after comparison: Comparison?
+  ) async -> KeptBase.Report? {
     let content = source.content
     if let comparison, await FileThreads.run({ postpones(kept, content, after: comparison) }) { return nil }
     let former = await FileThreads.run { kept.summary }
     let isFirst = await FileThreads.run { !PathText.exists("\(cache)/\(Policy.automatic.rawValue)") }
-    guard let diskBytes = await FileThreads.run({ reserveSpace(for: content, in: kept) }) else { return nil }
+    let diskBytes = await FileThreads.run { reserveSpace(for: content, in: kept, taken: early?.bytes ?? 0) }
+    guard let diskBytes else { return nil }
     var report = KeptBase.Report(
       path: kept.path, bytes: content.fileBytes, isAutomatic: true, isFirst: isFirst)
     if let former, former.isComplete, former.diskBytes <= diskBytes {
@@ -195,7 +212,7 @@ struct BaseStore: Sendable {
       }
     }
     let written = try? await write(
-      source, to: kept, mayEdit: comparison == nil, meter: ScanMeter(), lockTimeout: .zero)
+      source, to: kept, early: early, mayEdit: comparison == nil, meter: ScanMeter(), lockTimeout: .zero)
     // Another publisher may have taken the same space meanwhile.
     guard let written, await FileThreads.run({ reserveSpace(for: content, in: kept) }) != nil else {
       return nil
@@ -217,8 +234,9 @@ struct BaseStore: Sendable {
   }
 
   /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.
+  /// - Parameter taken: the disk space of its files that have no names yet.
   /// - Returns: the disk space that it may take.
-  private func reserveSpace(for content: DirectoryContent, in kept: KeptBase) -> UInt64? {
+  private func reserveSpace(for content: DirectoryContent, in kept: KeptBase, taken: UInt64 = 0) -> UInt64? {
     var volume = statvfs()
     guard PrivateDirectory.create(cache),
       statvfs(PathText.cString(cache), &volume) == 0
@@ -230,7 +248,7 @@ struct BaseStore: Sendable {
     let sizes = others.map(\.diskBytes)
     let block = max(1, UInt64(volume.f_frsize))
     let budget = CopyPolicy.budget(
-      freeBytes: UInt64(volume.f_bavail) * block, copiedBytes: sizes.reduce(kept.diskBytes, +))
+      freeBytes: UInt64(volume.f_bavail) * block, copiedBytes: sizes.reduce(kept.diskBytes + taken, +))
     let needed = diskBytes(of: content)
     let stays =
       needed <= budget && CopyPolicy.isWorthKeeping(entries: content.entries.count, bytes: content.fileBytes)

@@ -5,8 +5,8 @@ import Synchronization
 /// The private copy of a pushed source that a `BaseStore` keeps for the next patch.
 ///
 /// Its directory holds `index`, a `CachedScan` with the source's paths, modes and attributes, and one file for each distinct
-/// content, named by a digest of its list of pieces. A file gets its name when it is complete. Nothing is synced, so every read
-/// is checked. `summary` is a `CopySummary`; a copy from `--keep-base` of release 0.7.0 or earlier has none.
+/// content, named by a digest of its list of pieces. Many small contents share a `KeptPack`. A file gets its name when it is
+/// complete. Nothing is synced, so every read is checked. `summary` is a `CopySummary`; a copy from `--keep-base` of release 0.7.0 or earlier has none.
 package struct KeptBase: Sendable {
   /// What a push tells its user about a copy.
   package struct Report: Sendable {
@@ -63,17 +63,23 @@ package struct KeptBase: Sendable {
       $0.file?.size ?? 0 > 0 && source.entry($0.path)?.hasSameRecord(as: $0) != true
     }
     meter.expect(needed.reduce(0) { $0 + ($1.file?.size ?? 0) })
+    var kept = KeptContent(content: content, location: location, packs: Self.packs(in: files))
     for entry in needed {
-      guard let file = entry.file else { continue }
+      guard let file = entry.file, let place = kept.place(of: entry) else { continue }
       let isHeld =
         readsFiles
-        ? Self.holds(file, in: files, meter)
-        : (try? files.status(of: file.keptName))?.st_size == off_t(file.size)
+        ? Self.holds(file, named: place.name, at: place.offset, in: files, meter)
+        : place.isPacked || (try? files.status(of: place.name))?.st_size == off_t(file.size)
       if isHeld { continue }
       wrong.updateValue(nil, forKey: entry.path)
-      unlink(PathText.cString("\(path)/\(PathText.string(file.keptName))"))
+      if !place.isPacked { unlink(PathText.cString("\(path)/\(PathText.string(place.name))")) }
     }
-    return KeptContent(content: wrong.isEmpty ? content : content.applying(wrong), location: location)
+    if !wrong.isEmpty { kept.content = content.applying(wrong) }
+    return kept
+  }
+
+  private static func packs(in files: RootedDirectory) -> [KeptPack] {
+    KeptPack.all(among: (try? files.names(in: [])) ?? [], in: files.root)
   }
 
   private func loadIndex() -> DirectoryContent? {
@@ -82,14 +88,13 @@ package struct KeptBase: Sendable {
   }
 
   private static func holds(
-    _ file: FileContent, in files: RootedDirectory, _ meter: ScanMeter
+    _ file: FileContent, named name: [UInt8], at offset: UInt64, in files: RootedDirectory, _ meter: ScanMeter
   ) -> Bool {
-    let name = file.keptName
     let batch = 16
     var reader = PieceReader(files, usesChecksums: true, capacity: batch * FastCDC.maximum)
     do {
       for start in stride(from: 0, to: file.pieces.count, by: batch) {
-        let run = file.pieces[start...].prefix(batch)
+        let run = file.pieces[start...].prefix(batch).map { $0.shifted(by: offset) }[...]
         try reader.read(run: run, of: name) { _ in }
         meter.advance(UInt64(run.reduce(0) { $0 + $1.length }))
       }
@@ -104,12 +109,14 @@ package struct KeptBase: Sendable {
   /// Makes the copy equal to `source`, copying only the contents that it lacks.
   /// - Parameters:
   ///   - siblings: other copies, whose files this one may share.
+  ///   - early: what has been copied during the push.
   ///   - mayEdit: allows `KeptEdit`. Pass `false` after a push without a patch, which a damaged copy may have caused.
   ///   - summarize: makes the summary, before the files are written and after all have been.
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
   func update(
-    to source: DirectorySource, beside siblings: [KeptBase], mayEdit: Bool, meter: ScanMeter,
+    to source: DirectorySource, beside siblings: [KeptBase], early: UnnamedCopies?, mayEdit: Bool,
+    meter: ScanMeter,
     lockTimeout: Duration,
     summarize: @escaping Summarize
   ) async throws -> (
@@ -121,7 +128,9 @@ package struct KeptBase: Sendable {
     return try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         do {
-          return try write(source, in: lock, beside: siblings, mayEdit: mayEdit, meter, summarize) {
+          return try write(
+            source, in: lock, beside: siblings, early: early, mayEdit: mayEdit, meter, summarize
+          ) {
             isCancelled.load(ordering: .relaxed)
           }
         } catch let error as FileError {
@@ -155,8 +164,8 @@ package struct KeptBase: Sendable {
   }
 
   private func write(
-    _ source: DirectorySource, in directory: OpenFile, beside siblings: [KeptBase], mayEdit: Bool,
-    _ meter: ScanMeter,
+    _ source: DirectorySource, in directory: OpenFile, beside siblings: [KeptBase], early: UnnamedCopies?,
+    mayEdit: Bool, _ meter: ScanMeter,
     _ summarize: Summarize, isCancelled: () -> Bool
   ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
@@ -168,7 +177,11 @@ package struct KeptBase: Sendable {
     var bytes = wanted.values.reduce(UInt64(0)) { $0 + ($1.file?.size ?? 0) }
     let names = try RootedDirectory.names(in: directory, path: path)
     var outdated = Set(names.filter { wanted.removeValue(forKey: $0) == nil })
-    for sibling in siblings { wanted = wanted.filter { !sibling.link($0.key, into: directory) } }
+    for pack in KeptPack.all(among: names, in: directory) where pack.supplies(&wanted) {
+      outdated.remove(pack.name)
+    }
+    for sibling in siblings where !wanted.isEmpty { sibling.supply(&wanted, in: directory) }
+    early?.supply(&wanted, in: directory)
     let edits =
       mayEdit ? KeptEdit.plan(for: wanted, taking: &outdated, in: directory, former: loadIndex) : [:]
     // Old contents go first, so that two versions never need space together.
@@ -185,6 +198,7 @@ package struct KeptBase: Sendable {
     }
     meter.expect(newBytes)
     let tree = try RootedDirectory(opening: source.location)
+    try pack(&wanted, of: tree, in: directory, meter, isCancelled)
     var missing: [[UInt8]] = []
     for (name, entry) in wanted.sorted(by: { KeyOrder.precedes($0.value.path, $1.value.path) }) {
       guard let file = entry.file else { continue }
@@ -204,6 +218,32 @@ package struct KeptBase: Sendable {
     }
     if missing.isEmpty { try save(summarize(true), in: directory) }
     return (bytes, missing)
+  }
+
+  /// Takes the small files out of `wanted`, if they are many. Where no pack can be written, each gets a file of its own.
+  private func pack(
+    _ wanted: inout [[UInt8]: DirectoryEntry], of tree: RootedDirectory, in directory: OpenFile,
+    _ meter: ScanMeter,
+    _ isCancelled: () -> Bool
+  ) throws {
+    var small: [(path: [UInt8], stamp: FileStamp)] = []
+    for entry in wanted.values {
+      if let stamp = entry.stamp, CopyPolicy.isPacked(fileOf: stamp.size) {
+        small.append((entry.path, stamp))
+      }
+    }
+    small.sort { KeyOrder.precedes($0.path, $1.path) }
+    var copies = UnnamedCopies(in: path)
+    do { try copies.pack(small, in: tree, isCancelled: isCancelled) } catch is FileError { return }
+    copies.supply(&wanted, in: directory)
+    meter.advance(copies.bytes)
+  }
+
+  /// Shares its packs and files with another copy that wants them.
+  private func supply(_ wanted: inout [[UInt8]: DirectoryEntry], in directory: OpenFile) {
+    guard let files = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return }
+    for pack in Self.packs(in: files) { _ = pack.supplies(&wanted) { link(pack.name, into: directory) } }
+    wanted = wanted.filter { !link($0.key, into: directory) }
   }
 
   /// Gives one of its files a further name in another copy. `KeptEdit` spares such a file.
@@ -284,7 +324,7 @@ package struct KeptBase: Sendable {
     for entry in content.entries {
       bytes += UInt64(256 + entry.path.count)
       guard let file = entry.file else { continue }
-      bytes += (file.size + block - 1) / block * block + 48 * UInt64(file.pieces.count)
+      bytes += CopyPolicy.diskBytes(ofFileOf: file.size, inBlocksOf: block) + 48 * UInt64(file.pieces.count)
     }
     return bytes
   }
@@ -331,51 +371,5 @@ package struct KeptBase: Sendable {
       else { continue }
       try? copies.removeTree(name + [UInt8(ascii: "/")])
     }
-  }
-}
-
-/// A pushed tree whose pieces lie in a `KeptBase`.
-private struct KeptContent: SyncSource {
-  let content: DirectoryContent
-  let location: TreeLocation
-  /// Naming a large file takes a hash of all its pages, and a patch reads its pieces in many calls.
-  private let largeFiles: [[UInt8]: DirectoryEntry]
-
-  init(content: DirectoryContent, location: TreeLocation) {
-    (self.content, self.location) = (content, location)
-    let large = content.entries.filter { $0.file?.pages.isEmpty == false }
-    largeFiles = Dictionary(uniqueKeysWithValues: large.map { ($0.path, Self.stored($0)) })
-  }
-
-  var tree: MerkleTree { content.tree }
-  var countedEntries: Int { content.files }
-
-  /// The entry under the name of its file in the copy.
-  private static func stored(_ entry: DirectoryEntry) -> DirectoryEntry {
-    DirectoryEntry(
-      path: entry.file?.keptName ?? entry.path, mode: entry.mode, content: entry.content,
-      attributes: entry.attributes)
-  }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
-  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    let values = FileValues(entry: { largeFiles[$0] ?? content.entry($0).map(Self.stored) })
-    try values.read(keys, in: RootedDirectory(opening: location), onChange: { _ in }, visit)
-  }
-
-  func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.values.readLists(keys, visit)
-  }
-}
-
-extension FileContent {
-  /// The name of the file with this content in a `KeptBase`.
-  var keptName: [UInt8] {
-    Array(SHA256.digest(DirectoryRecord(mode: 0o600, content: listing).encode()).description.utf8)
   }
 }

@@ -14,6 +14,10 @@ package enum BaseKeeping: Sendable {
 package enum CopyPolicy {
   /// Copying a smaller file again takes less time than loading the index to find its old version.
   package static let leastEditedBytes: UInt64 = 4 << 20
+  /// A smaller source is copied after the commit, which takes a few milliseconds.
+  package static let leastEarlyBytes: UInt64 = 1 << 20
+  /// A few small files cost little, and each can be replaced alone.
+  package static let leastPackedFiles: Int = 256
   /// Copying a smaller file does not delay a release noticeably.
   private static let costlyFileBytes: UInt64 = 128 << 20
   /// How many bytes a disk writes while a slow link sends one: 300 MB/s beside 10 Mbit/s.
@@ -29,6 +33,19 @@ package enum CopyPolicy {
   /// A large tree of tiny files gains little from patches.
   package static func isWorthKeeping(entries: Int, bytes: UInt64) -> Bool {
     bytes > 0 && bytes >= costlyEntries(entries) * leastAverageBytes
+  }
+
+  /// Creating such a file costs more than writing it. A larger one may share its blocks with the source.
+  package static func isPacked(fileOf size: UInt64) -> Bool { size > 0 && size < 64 << 10 }
+
+  /// A pack stays while three quarters of it are in use. Otherwise its files are copied again.
+  package static func isWorthKeepingPack(of bytes: UInt64, usedBytes: UInt64) -> Bool {
+    usedBytes > 0 && usedBytes >= bytes - bytes / 4
+  }
+
+  /// The most disk space that a file takes in a copy, with its share of the garbage in a pack.
+  package static func diskBytes(ofFileOf size: UInt64, inBlocksOf block: UInt64) -> UInt64 {
+    max((size + block - 1) / block * block, isPacked(fileOf: size) ? size + size / 3 + 1 : 0)
   }
 
   /// Whether a comparison has updated a large file in less time than its copy would take. An unchanged file does not show

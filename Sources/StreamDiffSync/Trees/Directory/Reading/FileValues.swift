@@ -13,6 +13,8 @@ struct FileValues {
   var blocks: ScanBlocks?
   /// Finds the content of a file whose name a directory has taken.
   var spareName: ([UInt8]) -> [UInt8]? = { _ in nil }
+  /// Finds the file that holds an entry's content, and where that begins; `nil` for the entry's own path.
+  var place: (DirectoryEntry) -> (name: [UInt8], offset: UInt64)? = { _ in nil }
 
   /// Reads values from the files below `tree`.
   /// - Parameter onChange: called with the path of a file that differs from its entry, before the error is thrown.
@@ -20,6 +22,7 @@ struct FileValues {
     var reader = PieceReader(tree, usesChecksums: true, capacity: Self.runBytes)
     var last: DirectoryEntry?
     var spare: [UInt8]?
+    var shift: UInt64 = 0
     var index = 0
     while index < keys.count {
       let key = try Self.decode(keys[index])
@@ -29,7 +32,11 @@ struct FileValues {
         index += 1
         continue
       }
-      if last?.path != key.path { (last, spare) = (entry(key.path), nil) }
+      if last?.path != key.path {
+        last = entry(key.path)
+        let placed = last.flatMap(place)
+        (spare, shift) = (placed?.name, placed?.offset ?? 0)
+      }
       guard let entry = last else { throw Self.foreign(key) }
       guard case .piece(let digest) = key.tail else {
         let list = try Self.list(key, of: entry)
@@ -38,8 +45,10 @@ struct FileValues {
         continue
       }
       guard let file = entry.file, let first = file.index(of: digest) else { throw Self.foreign(key) }
+      var run = Self.run(in: file, from: first, of: keys[index...])
+      if shift > 0 { run = run.map { $0.shifted(by: shift) }[...] }
       do {
-        try reader.read(run: Self.run(in: file, from: first, of: keys[index...]), of: spare ?? entry.path) {
+        try reader.read(run: run, of: spare ?? entry.path) {
           try visit(index, $0.bytes)
           index += 1
         }
