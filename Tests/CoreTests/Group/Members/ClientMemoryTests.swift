@@ -33,6 +33,21 @@ import Testing
     }
   }
 
+  @Test("the first formats of the file and of a machine's record stay readable")
+  func fixtures() throws {
+    let text =
+      "01000000000000000000000000000000020000000000000000000100000000000000000000000000"
+      + "00000000000100000000000000000000000000000001010000000000000000000000e80300000000"
+      + "00000a0000000000000002000000000000008813000000000000"
+    let saved = try #require(GroupSuccession(file: Array("streamdiff groups 1\n\(text)\nf75c5da7\n".utf8)))
+    #expect(saved.successor(of: Self.east.group)?.group == Self.west.group)
+    var body = Array("SDFAIL01".utf8)
+    body += [4, 9, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0]
+    body += [5, 106, 0, 0, 0] + saved.encode()
+    let record = try #require(FailureRecord(decoding: body + [UInt8](littleEndian: CRC32C(body).rawValue)))
+    #expect(record.heldContent?.version == 7 && record.succession == saved)
+  }
+
   @Test("accepting a loss forgets one family, and merging brings it back")
   func forgetting() {
     let rest = known.forgetting(familyOf: Self.east.group)
