@@ -131,6 +131,8 @@ struct PullTransfer {
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
+    let created = NewDestination(dest, kind, rules)
+    defer { created?.removeIfUndecided() }
     let tuning = SessionTuning(requested: options.requestedSettings)
     // The server reports rejected settings only after the seal.
     let route = AsyncCondition(
@@ -139,14 +141,17 @@ struct PullTransfer {
       let sink = try await open(assuming: assumption, rules, client)
       do {
         return try await observer.guarding {
-          defer { options.claim?.release() }
+          defer {
+            options.claim?.release()
+            created?.removeIfUndecided()
+          }
           if let directory = sink.directory, !options.isDryRun {
             return await directory.closeKeepingLargeFiles()
           }
           if case .entries(let lines) = sink, !options.isDryRun { return lines.abandon() }
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
-          var result = try await fetch(into: sink, assumption, rules, client, along: route)
+          var result = try await fetch(into: sink, assumption, rules, client, along: route, created: created)
           result.isArchive = rules.isArchive
           return result
         }
@@ -295,7 +300,7 @@ struct PullTransfer {
 
   private func fetch(
     into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient,
-    along route: AsyncCondition<PullRoute>
+    along route: AsyncCondition<PullRoute>, created: NewDestination?
   ) async throws -> PullResult {
     let meter = SyncMeter()
     var sync = ReceiverOptions(keyspace: keyspace, kind: sink.kind)
@@ -314,7 +319,7 @@ struct PullTransfer {
       traceReport(meter.report)
     }
     AdviceNotice.follow(meter, isSending: false, to: observer, also: traceReport)
-    sync.handshake = options.handshake
+    sync.handshake = created?.settingMode(after: options.handshake) ?? options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.spool = sink.spool
     sync.follows = options.follows
