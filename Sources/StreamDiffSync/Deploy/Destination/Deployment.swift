@@ -56,6 +56,10 @@ final class Deployment: Sendable {
     }
     try checkOwner()
     try unsyncedMark.recover { () throws(FileError) in try sync() }
+    // A killed pull may have left unsynced files under their own names, for which no scan must vouch.
+    try UnsyncedMark(in: lock.root, folder: "\(Self.next)/").recover { () throws(FileError) in
+      if (try? sync()) == nil { try discardNext() }
+    }
     // The mode of DEST decides who may read, as after an ordinary pull.
     try root.makeDirectories([Array(Self.trees.utf8)], mode: 0o755)
   }

@@ -12,9 +12,9 @@ import StreamDiffCore
 /// the records received for it count in `skippedContent`, so that both sides still agree on all the rest.
 final class DirectoryWriter {
   private let tree: RootedDirectory
-  private let disk: WritableTree
+  let disk: WritableTree
   let metadata: MetadataWriter
-  private let rules: PullRules
+  let rules: PullRules
   var keptFiles: KeptFiles
   /// The content that the peer compares with its own.
   private(set) var reported: PendingContent
@@ -25,21 +25,21 @@ final class DirectoryWriter {
   private var skippedContent = OrphanedPieces()
   /// Directories, and what they hold, whose name is taken by an entry that this round removes: they come in the next
   /// one.
-  private var postponed: Set<[UInt8]> = []
+  private(set) var postponed: Set<[UInt8]> = []
   private var current: FileAssembly?
   let staged: StagedChanges
-  /// The last file that was staged without its pieces, which the peer may still send.
-  private var reused: DirectoryEntry?
+  /// The last file that was staged without a `FileAssembly`. The peer may still send its pieces.
+  var reused: DirectoryEntry?
   /// The path of some record that has arrived since the last `settle`.
   private var unsealedPath: [UInt8]?
   /// Paths whose local content proved unusable. The next round fetches them in full.
-  private var refetched: Set<[UInt8]> = []
+  private(set) var refetched: Set<[UInt8]> = []
   var removalGuard: RemovalGuard
   /// Directories whose mode on disk is still to be set.
   private var unsettledModes: Set<[UInt8]> = []
   private(set) var orphans = OrphanedPieces()
   private var hash = SHA256()
-  private let partialFiles: PartialFiles
+  let partialFiles: PartialFiles
   /// Whether `abandon` leaves partial files to the next pull.
   var keepsPartialFiles = false
   /// Set when a write found the disk full. `abandon` then keeps no partial file.
@@ -48,7 +48,7 @@ final class DirectoryWriter {
   /// Files that are setuid or setgid in the keyspace; these bits are not set here.
   private(set) var setIDFiles: Set<[UInt8]> = []
   /// Files and links written or removed; directories are not counted.
-  private(set) var changedFiles: Set<[UInt8]> = []
+  var changedFiles: Set<[UInt8]> = []
   /// Files and links removed; they are in `changedFiles` too.
   private(set) var deletedFiles: Set<[UInt8]> = []
 
@@ -85,6 +85,7 @@ final class DirectoryWriter {
   /// Files that have theirs already stay.
   func abandon() {
     defer { try? disk.clearMark() }
+    defer { disk.endEarlyNames() }
     if keepsPartialFiles {
       try? staged.nameBatch()
       // After a failed sync the page cache may show bytes that the disk lacks, and the next pull would take them as present.
@@ -136,16 +137,16 @@ final class DirectoryWriter {
   // MARK: Operations
 
   func apply(_ run: DirectoryRun) throws {
-    try run.operations.bytes.span.withUnsafeBytes { bytes in
-      for step in run.steps {
-        switch step {
-        case .put(let path, let values): try put(path, values, in: bytes)
-        case .delete(let key): try delete(key)
-        }
-      }
-    }
+    try run.operations.bytes.span.withUnsafeBytes { try applySteps(of: run, in: $0) }
     try staged.nameSyncedFiles(waiting: false)
     try handleSetbacks()
+  }
+
+  func apply(_ step: DirectoryRun.Step, in bytes: UnsafeRawBufferPointer) throws {
+    switch step {
+    case .put(let path, let values): try put(path, values, in: bytes)
+    case .delete(let key): try delete(key)
+    }
   }
 
   private func put(_ path: [UInt8], _ all: DirectoryRun.Values, in bytes: UnsafeRawBufferPointer) throws {
@@ -201,7 +202,7 @@ final class DirectoryWriter {
   }
 
   /// The entry that a path has on disk before its record arrives. `reported` may have a newer one.
-  private func onDisk(_ path: [UInt8]) -> DirectoryEntry? {
+  func onDisk(_ path: [UInt8]) -> DirectoryEntry? {
     if let file = staged.files[path] { return file.old }
     return staged.removals[path] ?? reported.content.entry(path)
   }
@@ -259,7 +260,7 @@ final class DirectoryWriter {
   }
 
   /// - Returns: why the path cannot exist beside the other entries; nil where it can.
-  private func contradiction(of record: DirectoryRecord, at path: [UInt8]) -> String? {
+  func contradiction(of record: DirectoryRecord, at path: [UInt8]) -> String? {
     if path.isEmpty { return nil }
     let parent = DirectoryKey.directory(of: path)
     if !parent.isEmpty, reported[parent] == nil {
@@ -317,6 +318,9 @@ final class DirectoryWriter {
       current = try FileAssembly(
         path, record: record, old: old, partialFiles: found, tree: tree, meter: staged.originals.assembled
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, found) }
+      if rules.cache.isOfDeployment, let old = reported[path], old.isCacheable {
+        current?.oldStamp = old.stamp
+      }
       partialFiles.release(path)
     }
   }
@@ -343,14 +347,14 @@ final class DirectoryWriter {
     try stage(entry, .temporary(temporary))
   }
 
-  private func stage(_ entry: DirectoryEntry, _ source: StagedChanges.Source) throws {
-    let file = StagedChanges.File(entry: entry, old: onDisk(entry.path), source: source)
+  func stage(_ entry: DirectoryEntry, _ source: StagedChanges.Source, isNamed: Bool = false) throws {
+    let file = StagedChanges.File(entry: entry, old: onDisk(entry.path), source: source, isNamed: isNamed)
     reported[entry.path] = entry
     try staged.stage(file)
     try handleSetbacks()
   }
 
-  private func finishCurrent(before next: [UInt8] = []) throws {
+  func finishCurrent(before next: [UInt8] = []) throws {
     if !next.isEmpty { unsealedPath = next }
     reused = nil
     guard let assembly = current else { return }
@@ -406,6 +410,7 @@ final class DirectoryWriter {
     try reported.settle()
     partialFiles.removeJournal()
     partialFiles.placed.removeMark()
+    disk.endEarlyNames()
     let content = reported.content
     let isArchive = content.entry([]) != nil
     unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])

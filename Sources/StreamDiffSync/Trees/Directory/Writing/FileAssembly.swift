@@ -3,7 +3,7 @@ import Glibc
 import StreamDiffCore
 
 /// Assembles the new version of a file beside the old one. New pieces are written as they arrive, the others are copied
-/// from the old version in the end. Every piece is checked against its digest before it is written.
+/// from the old version in the end. Every piece is checked against its digest, unless `oldStamp` proves that.
 final class FileAssembly {
   let path: [UInt8]
   let record: DirectoryRecord
@@ -20,6 +20,9 @@ final class FileAssembly {
   /// The end of the part whose write-back has begun.
   private var writtenBehind: UInt64 = 0
   private let old: (content: FileContent, path: [UInt8])?
+  /// The old version's stamp in the scan cache. While the file has it, the digests of its pieces are known, and their CRC32C
+  /// is enough to check a copy.
+  var oldStamp: FileStamp?
   private var stage: Stage
   /// Covers the pieces written so far; `nil` for a small file, or one that an earlier pull began.
   private var fingerprint: FileFingerprint?
@@ -214,7 +217,13 @@ final class FileAssembly {
     }
     let missing = layout.pieces.reduce(0) { $0 + ($1.isWritten ? 0 : $1.item.length) }
     if !layout.pieces.allSatisfy(\.isWritten) {
-      try meter.copying(UInt64(missing)) { try copyMissingPieces(of: layout, to: file) }
+      try meter.copying(UInt64(missing)) {
+        let (wasUnchanged, before) = (isOldUnchanged, fingerprint)
+        try copyMissingPieces(of: layout, to: file, usesChecksums: wasUnchanged)
+        guard wasUnchanged, !isOldUnchanged else { return }
+        fingerprint = before
+        try copyMissingPieces(of: layout, to: file, usesChecksums: false)
+      }
     }
     // A partial file of an earlier pull may have bytes after its last piece.
     let size = layout.pieces.last.map { $0.offset + UInt64($0.item.length) } ?? 0
@@ -230,10 +239,19 @@ final class FileAssembly {
     return content
   }
 
-  private func copyMissingPieces(of layout: Layout, to file: OpenFile) throws {
+  private var isOldUnchanged: Bool {
+    guard let oldStamp, let old else { return false }
+    return tree.stamp(of: old.path) == oldStamp
+  }
+
+  private func copyMissingPieces(of layout: Layout, to file: OpenFile, usesChecksums: Bool) throws {
     var fingerprint = self.fingerprint.take()
     var reader = PieceReader(tree)
-    var runs = KeptRuns(into: file, of: path, in: tree, isSynced: true, hasFingerprint: fingerprint != nil)
+    var runs = KeptRuns(
+      into: file, of: path, in: tree, isSynced: true, hasFingerprint: fingerprint != nil,
+      usesChecksums: usesChecksums)
+    // The stamp says nothing about what the kernel has made of the bytes.
+    runs.hashesKernelCopies = true
     var sources = PieceSources(old: old, partialFiles: partialFiles) { self.partialFile }
     for (index, (item, offset, isWritten, _)) in layout.pieces.enumerated() where !isWritten {
       guard let (piece, owner) = sources.find(item) else {
@@ -262,12 +280,14 @@ final class FileAssembly {
     if try !leaveHole(for: bytes, in: file) { try file.write(bytes, at: offset, path: tree.display(path)) }
   }
 
+  static func mayBeHole(_ bytes: UnsafeRawBufferPointer) -> Bool { bytes.count >= leastHole && bytes.isZero }
+
   /// A piece of zeros becomes a hole in a new file, which reads as zeros and takes no space. (A partial file of an earlier
   /// pull may have other bytes there.)
   ///
   /// - Returns: false if the piece must be written.
   private func leaveHole(for bytes: UnsafeRawBufferPointer, in file: OpenFile) throws(FileError) -> Bool {
-    guard bytes.count >= Self.leastHole, bytes.isZero, target?.written.isEmpty == true else { return false }
+    guard Self.mayBeHole(bytes), target?.written.isEmpty == true else { return false }
     guard isSized || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw .system("truncate", path: tree.display(path))
     }

@@ -6,7 +6,7 @@ import Synchronization
 /// Copies pieces that a new file keeps from local files. Pieces that are adjacent in both files move together, and long runs
 /// move side by side.
 ///
-/// Every piece is checked against the SHA-256 that the new file's record lists. After `copy_file_range` the check reads the
+/// Every piece is checked against the SHA-256 that the new file's record lists, or against its checksum. After `copy_file_range` the check reads the
 /// new file, so a write to the old one cannot slip in between the check and the copy. Otherwise it reads the buffer from
 /// which the new file is written.
 struct KeptRuns {
@@ -22,6 +22,8 @@ struct KeptRuns {
 
   /// `false` leaves a copy in the kernel unchecked. That suits a file whose readers check it, and that has no fingerprint.
   var readsBack: Bool = true
+  /// Whether a copy in the kernel is hashed despite `usesChecksums`.
+  var hashesKernelCopies: Bool = false
   private let tree: RootedDirectory
   private let target: RunTarget
   private let usesChecksums: Bool
@@ -80,7 +82,7 @@ struct KeptRuns {
     if let source, !pieces.isEmpty {
       let run = KeptRun(
         source: source, target: target, pieces: exchange(&pieces, with: []), size: size, start: start,
-        usesChecksums: usesChecksums, readsBack: readsBack)
+        usesChecksums: usesChecksums, readsBack: readsBack, hashesKernelCopies: hashesKernelCopies)
       size = 0
       if run.size < Self.longRunBytes {
         fingerprint.add(try run.copy())
@@ -130,6 +132,7 @@ private struct KeptRun: Sendable {
   let start: UInt64
   let usesChecksums: Bool
   let readsBack: Bool
+  let hashesKernelCopies: Bool
 
   private var origin: UInt64 { pieces[0].offset }
 
@@ -140,6 +143,7 @@ private struct KeptRun: Sendable {
       byteCount: min(size, SHA256.batchBytes), alignment: 64)
     defer { buffer.deallocate() }
     var fingerprint = FileFingerprint()
+    let isHashed = !usesChecksums || isCopied && hashesKernelCopies
     var rest = pieces[...]
     while let first = rest.first {
       let batch = rest.prefix { Int($0.offset - first.offset) + $0.length <= buffer.count }
@@ -152,7 +156,9 @@ private struct KeptRun: Sendable {
         ? target.file.read(into: room, at: offset, path: target.name)
         : source.file.read(into: room, at: first.offset, path: source.name)
       let bytes = UnsafeRawBufferPointer(room)
-      guard count == room.count, matches(bytes, in: ranges, batch) else { throw source.changed }
+      guard count == room.count, matches(bytes, in: ranges, batch, isHashed: isHashed) else {
+        throw source.changed
+      }
       for range in ranges where target.hasFingerprint {
         fingerprint.add(bytes.bytes.extracting(range), at: offset + UInt64(range.lowerBound))
       }
@@ -162,9 +168,10 @@ private struct KeptRun: Sendable {
   }
 
   private func matches(
-    _ bytes: UnsafeRawBufferPointer, in ranges: [Range<Int>], _ batch: ArraySlice<FileContent.Piece>
+    _ bytes: UnsafeRawBufferPointer, in ranges: [Range<Int>], _ batch: ArraySlice<FileContent.Piece>,
+    isHashed: Bool
   ) -> Bool {
-    guard usesChecksums, batch.allSatisfy({ $0.checksum != nil }) else {
+    guard !isHashed, batch.allSatisfy({ $0.checksum != nil }) else {
       return SHA256.digests(of: bytes.bytes, in: ranges).elementsEqual(batch.lazy.map(\.digest))
     }
     return zip(ranges, batch).allSatisfy { CRC32C(bytes.bytes.extracting($0)) == $1.checksum }

@@ -109,10 +109,21 @@ final class PartialFiles {
       return FileAssembly.Target(temporary: file.temporary, file: opened, written: file.present)
     }
     let (temporary, file) = try makeFile(beside: path)
+    try remember(items, of: path, temporary: temporary)
+    return FileAssembly.Target(temporary: temporary, file: file)
+  }
+
+  /// Lets the next pull find these pieces in a temporary file.
+  func remember(_ items: [DirectoryRecord.Item], of path: [UInt8], temporary: UInt64) throws(FileError) {
     if !items.isEmpty {
       try journal.append(PullJournal.Entry(path: path, temporary: temporary, pieces: items))
     }
-    return FileAssembly.Target(temporary: temporary, file: file)
+  }
+
+  /// The number for a new temporary name.
+  func nextNumber() -> UInt64 {
+    number &+= 1
+    return number
   }
 
   /// Opens a temporary file for writing, and includes it in the next sync.
@@ -140,7 +151,7 @@ final class PartialFiles {
   func make(
     beside path: [UInt8], _ create: (_ parent: Int32, _ name: UnsafePointer<CChar>) -> Int32
   ) throws(FileError) -> (number: UInt64, result: Int32) {
-    number &+= 1
+    let number = nextNumber()
     return (number, try disk.make(beside: path, named: TemporaryName.make(number), create))
   }
 

@@ -108,6 +108,19 @@ final class PlacedFiles {
     return FileAssembly.Target(temporary: file.temporary, file: opened, placed: file.content)
   }
 
+  func has(_ path: [UInt8]) -> Bool { !files.isEmpty && files[path] != nil }
+
+  /// - Returns: `nil` unless the file of `path` has exactly these pieces.
+  func whole(_ path: [UInt8], _ items: [DirectoryRecord.Item]) -> PiecePlacer.WholeFile.Source? {
+    guard let file = files[path], file.content.pieces.count == items.count, file.content.isPart(of: items),
+      let (directory, name) = try? disk.tree.parent(of: file.temporaryPath)
+    else { return nil }
+    return .placed(directory: directory, name: Array(name), file.content)
+  }
+
+  /// Call it when the file has got another name.
+  func forget(_ path: [UInt8]) { if !files.isEmpty { files[path] = nil } }
+
   /// Removes the file of a skipped path. Its pieces still count as received.
   func skip(_ path: [UInt8], countingIn received: inout OrphanedPieces) throws(FileError) {
     var hash = SHA256()

@@ -20,6 +20,8 @@ final class StagedChanges {
     /// The entry that the path has on disk.
     let old: DirectoryEntry?
     var source: Source
+    /// Whether it has its own name in place of the temporary one. It stays staged until a sync has covered it.
+    var isNamed: Bool = false
 
     /// The key of the content that the file destroys when it gets its name.
     var destroyedKey: Int? { old?.contentKey.flatMap { $0 == entry.contentKey ? nil : $0 } }
@@ -82,8 +84,8 @@ final class StagedChanges {
 
   /// The name that the newest version of `path` has on disk; `nil` if it has none yet.
   func location(of path: [UInt8]) -> [UInt8]? {
-    guard let source = files[path]?.source else { return path }
-    guard case .temporary(let number) = source else { return nil }
+    guard let file = files[path], !file.isNamed else { return path }
+    guard case .temporary(let number) = file.source else { return nil }
     return DirectoryKey.directory(of: path) + TemporaryName.make(number)
   }
 
@@ -174,7 +176,11 @@ final class StagedChanges {
   func withdraw(_ path: [UInt8]) -> File? {
     removals[path] = nil
     guard let file = files.removeValue(forKey: path) else { return nil }
-    if case .temporary(let number) = file.source { partialFiles.remove(number, of: path) }
+    if file.isNamed {
+      try? disk.remove(path)
+    } else if case .temporary(let number) = file.source {
+      partialFiles.remove(number, of: path)
+    }
     return file
   }
 
@@ -186,7 +192,8 @@ final class StagedChanges {
   func compactJournal(onlyIfLong: Bool) throws(FileError) {
     try partialFiles.compactJournal(onlyIfLong: onlyIfLong) {
       files.values.compactMap { file in
-        guard case .temporary(let number) = file.source, let pieces = file.entry.file?.pieces, !pieces.isEmpty
+        guard case .temporary(let number) = file.source, !file.isNamed, let pieces = file.entry.file?.pieces,
+          !pieces.isEmpty
         else { return nil }
         return PullJournal.Entry(path: file.entry.path, temporary: number, pieces: pieces.map(\.item))
       }
@@ -249,7 +256,9 @@ final class StagedChanges {
       guard let result, isLeaving(log) || result[log] != nil else { return .log(log) }
     }
     do throws(FileError) {
-      if let obstacle = try disk.rename(TemporaryName.make(number), to: path, replacing: file.old) {
+      if !file.isNamed,
+        let obstacle = try disk.rename(TemporaryName.make(number), to: path, replacing: file.old)
+      {
         return obstacle
       }
     } catch {

@@ -34,6 +34,8 @@ final class WritableTree {
   /// `nil` in a deployment, whose next tree is not visible.
   private let mark: UnsyncedMark?
   private var isMarked: Bool = false
+  /// Whether a deployment's next tree has the `UnsyncedMark`, because files have got their own names before their sync.
+  private var hasEarlyNames: Bool = false
   private var background: BackgroundSync?
   /// The kernel reports a lost write only once, so a later sync that succeeds proves nothing.
   private var syncFailure: FileError?
@@ -217,6 +219,25 @@ final class WritableTree {
       written.note(temporary, in: parent)
     }
     return result
+  }
+
+  /// The directory in which another thread is to create the file of `path`. Call `noteNew` once that is written.
+  /// - Parameter isNamed: whether the file gets its own name at once.
+  func directory(forNew path: [UInt8], isNamed: Bool) throws(FileError) -> OpenFile {
+    if isNamed, !exchange(&hasEarlyNames, with: true) { UnsyncedMark(of: tree).set() }
+    lendGroup(to: path)
+    return try tree.parent(of: path).directory
+  }
+
+  /// Call it when each file that got its own name at once has been synced or removed.
+  func endEarlyNames() {
+    if exchange(&hasEarlyNames, with: false) { UnsyncedMark(of: tree).remove() }
+  }
+
+  /// Includes a new file in the next `sync`.
+  func noteNew(_ name: [UInt8], in directory: OpenFile) throws(FileError) {
+    try written.note(directory, path: tree.name)
+    written.note(name, in: directory)
   }
 
   /// Gives the file at `path` the further name `spare`. On a file system without hard links it loses its old name.
