@@ -28,4 +28,19 @@ import Testing
     arguments: [("150000 100000", 1.5), ("max 100000", nil), ("-1 100000", nil), ("", nil), ("1 0", nil)]
       as [(String, Double?)])
   func quota(text: String, expected: Double?) { #expect(ThreadBudget.quota(in: text[...]) == expected) }
+
+  @Test(
+    "each controller has its own control groups",
+    arguments: [
+      ("memory", ["", "/system.slice", "/system.slice/web.service"]), ("cpu", ["", "/pod:cri:1"]),
+      ("", ["", "/unified"]), ("pids", [""]), ("blkio", [""]),
+    ] as [(String, [String])])
+  func groups(controller: String, expected: [String]) {
+    let lines: [Substring] = [
+      "6:cpuset:/other", "5:pids:/", "4:memory:/system.slice/web.service", "3:cpuacct,cpu:/pod:cri:1",
+      "damaged",
+      "0::/unified",
+    ]
+    #expect(ThreadBudget.groups(of: controller[...], in: lines) == expected)
+  }
 }

@@ -75,7 +75,8 @@ def test_a_database_holds_a_newer_version_until_the_printed_line_is_published(on
     first = once.current.resolve()
     assert not pull(once) and once.current.resolve() == first
     said = pull(once, release(2) | {".streamdiffignore": b"*.db\n/var\n"}, code=5)
-    assert "database var/my orders" in said and "--shared" in said
+    assert "database var/my orders" in said
+    assert re.search(f"For the publisher: .*{LIFTS}.* On the machine: .*--shared", said), said
     assert "is invalid: line 1" in pull(once, release(2) | {LIFTS: b"/var/my orders"}, code=5)
     pull(once, release(2) | {LIFTS: b"leave /*\nleave /var/"}, code=5)
     assert once.current.resolve() == first

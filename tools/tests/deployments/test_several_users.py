@@ -130,3 +130,32 @@ def test_only_the_foreign_file_of_an_old_tree_stays(deploy, tmp_path):
     shutil.rmtree(rest / "m")
     deploy("--exclude=m/", "--keep=1")
     assert not rest.exists()
+
+
+def test_a_set_id_file_of_an_old_tree_loses_its_bits_or_is_named(deploy, tmp_path):
+    deploy()
+    old = write_tree((tmp_path / "dest/current").resolve(), {"unreadable": b"own", "foreign": b"other"})
+    give_away(old / "foreign")
+    (old / "foreign").chmod(0o4755)
+    (old / "unreadable").chmod(0o4111)
+    said = deploy("--keep=1")
+    assert "set-id bits of foreign" in said and "set-id bits of unreadable" not in said
+    assert (tmp_path / "dest/set-aside/unversioned" / old.name / "unreadable").stat().st_mode & 0o7777 == 0o111
+
+
+def test_a_database_whose_status_is_denied_holds_a_release(deploy, tmp_path):
+    deploy()
+    live = write_tree((tmp_path / "dest/current").resolve(), {"var/orders.db": b"SQLite format 3\0".ljust(512)})
+    give_away(live / "var")
+    (live / "var").chmod(0o744)
+    assert "SQLite database var/orders.db" in deploy(code=5)
+
+
+def test_the_lock_file_that_root_makes_belongs_to_the_owner_of_the_deployment(deploy, server, tmp_path):
+    deploy()
+    lock = tmp_path / "dest/.streamdiff-atomic/lock"
+    lock.unlink()
+    give_away(lock.parent)
+    run("push", write_tree(tmp_path / "source", {"page": b"new"}), "--atomic", server=server)
+    run("pull", tmp_path / "dest", "--atomic", server=server)
+    assert lock.owner() == OTHER

@@ -10,10 +10,11 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand, held_command
+from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import write_tree
 from published_repository import PublishedRepository
-from streamdiff_tools import run
+from streamdiff_tools import ROOT, run
 
 WAIT = ("--wait", "10m", "--json")
 
@@ -62,6 +63,26 @@ def test_eight_workers_download_once(server, tmp_path, is_atomic):
     assert read_tree(dest / "current" if is_atomic else dest) == model(1)
     if is_atomic:
         assert hooks.read_text().split() == ["check", "exec"]
+
+
+def test_hosts_that_share_a_deployment_on_nfs_take_turns(server, tmp_path, monkeypatch):
+    run("push", write_tree(tmp_path / "source", model(1)), "--atomic", server=server)
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, ROOT / "tools/tests/shims/local_directory_locks.c")))
+    dest, hooks, gate = tmp_path / "dest", tmp_path / "hooks", tmp_path / "gate"
+    check = f"echo check >> {hooks}; until [ -e {gate} ]; do sleep 0.05; done"
+    with contextlib.ExitStack() as stack:
+        command = ("pull", dest, "--atomic", "--check", check, *WAIT)
+        workers = [stack.enter_context(BackgroundCommand(tmp_path, *command, server=server)) for _ in range(3)]
+
+        def queued():
+            return sum("waiting for up to 10m" in worker.stderr.read_text() for worker in workers)
+
+        workers[0].wait_until(lambda: hooks.exists() and queued() == 2, "two hosts to wait for the third")
+        assert "pass --wait" in run("pull", dest, "--atomic", server=server, codes=(5,)).stderr
+        gate.touch()
+        for worker in workers:
+            result_of(worker)
+    assert read_tree(dest / "current") == model(1) and hooks.read_text() == "check\n"
 
 
 @pytest.mark.main_rows("repository-False", "server-True")
