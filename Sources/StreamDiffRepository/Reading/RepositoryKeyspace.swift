@@ -12,6 +12,8 @@ final class RepositoryKeyspace: StoredKeyspace {
   /// Set if the pull reads an older version that a backup holds of the keyspace. No patch leads to it.
   private let older: RepositoryPull.BackedUpVersion?
   private let loadedOlder: Mutex<BackupVersion?> = Mutex(nil)
+  private let manifest: RepositoryManifest
+  private let stable: VersionNumber?
   private let believesManifest: Bool
   private let bytesBefore: UInt64
   private let earlier: RepositoryContent?
@@ -31,6 +33,8 @@ final class RepositoryKeyspace: StoredKeyspace {
   ) {
     listed = choice.keyspace
     listedDeadlines = choice.deadlines
+    manifest = choice.manifest
+    stable = choice.stable?.record.number
     older = choice.position == choice.keyspace.position ? nil : choice.stable
     position = choice.position
     pushState = choice.hasUnfinishedPush ? .unfinished : .finished
@@ -61,6 +65,10 @@ final class RepositoryKeyspace: StoredKeyspace {
     // An archive may set owners and make devices, so the root must confirm it first.
     if listed.isArchive, !believesManifest { _ = try await content() }
     return listed.isArchive
+  }
+
+  func topMode() async -> TopMode? {
+    await RepositoryRestoreSource(catalog, manifest).topMode(of: name, at: stable)
   }
 
   func patches(from root: Digest) -> [StoredPatch] {

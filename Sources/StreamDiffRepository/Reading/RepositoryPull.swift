@@ -21,6 +21,7 @@ package struct RepositoryPull: Sendable {
   /// A keyspace as one manifest lists it.
   struct Choice: Sendable {
     let catalog: Catalog
+    let manifest: RepositoryManifest
     let version: UInt64
     let keyspace: RepositoryManifest.Keyspace
     let deadlines: RepositoryManifest.Keyspace?
@@ -133,7 +134,7 @@ package struct RepositoryPull: Sendable {
     }
     let name = "backup v\(manifest.version)"
     var choice = Choice(
-      catalog: catalog, version: manifest.version, keyspace: listed,
+      catalog: catalog, manifest: manifest, version: manifest.version, keyspace: listed,
       deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push,
       warnings: manifest.gaps.warnings(about: name, in: listed.name))
     if !takesNewestInBackup { choice.stable = try await stable(of: listed, in: manifest, catalog) }
@@ -185,7 +186,7 @@ package struct RepositoryPull: Sendable {
       let listed = manifest.keyspaces.first { $0.position.root == root && $0.name == keyspace ?? $0.name }
       if let listed {
         return Choice(
-          catalog: catalog, version: version.number, keyspace: listed,
+          catalog: catalog, manifest: manifest, version: version.number, keyspace: listed,
           deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push)
       }
     }

@@ -137,7 +137,9 @@ package struct BackupChannels: ChannelBackup {
         guard let content = built[version.number] else {
           preconditionFailure("\(version.number) is of another backup")
         }
-        return try BackupVersion(version, of: keyspace, kind: kind, content, over: newest)
+        var rebuilt = try BackupVersion(version, of: keyspace, kind: kind, content, over: newest)
+        rebuilt.backup = backup
+        return rebuilt
       }
     }
   }

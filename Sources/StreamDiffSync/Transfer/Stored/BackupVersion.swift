@@ -7,6 +7,8 @@ package struct BackupVersion: BackupContent, StoredContent {
   package let kind: KeyspaceKind
   package let countedEntries: Int
   package internal(set) var isPartial: Bool = false
+  /// The backup that has this version.
+  var backup: (any RestoreSource)?
   private let layers: LayeredSource
   private let newest: any SyncSource
 
@@ -105,6 +107,7 @@ extension BackupVersion: StoredKeyspace {
     try await FileThreads.run { () throws in try kind == .directory && value(of: DirectoryKey.top) != nil }
   }
 
+  package func topMode() async -> TopMode? { await backup?.topMode(of: name, at: record.number) }
   package func patches(from root: Digest) -> [StoredPatch] { [] }
   package func content() -> any StoredContent { self }
   package func deadlines() -> DeadlineTable { DeadlineTable() }

@@ -25,6 +25,9 @@ package protocol StoredKeyspace: Sendable {
 
   func isArchive() async throws -> Bool
 
+  /// The mode of the pushed directory; `nil` unless a backup records it.
+  func topMode() async -> TopMode?
+
   /// The patches that lead from `root` to this state, in order; none if reading `content` is the better way.
   func patches(from root: Digest) -> [StoredPatch]
 

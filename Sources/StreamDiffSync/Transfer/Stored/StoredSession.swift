@@ -45,6 +45,7 @@ struct StoredSession {
     options.adaptToInProcessTransport()
     options.rules = .unguarded  // the client has its own limit
     options.pullRequest = hello.pullRequest
+    if stored.kind == .directory, hello.entries == 0 { options.topMode = await stored.topMode() }
     options.onPlan = { planned.add($1) }
     _ = try await SyncSession.runSender(
       source: source, over: transport, options: options, pool: pool, opening: .hello(hello))
