@@ -104,11 +104,12 @@ package enum DenseCodec {
   /// Returns a dense or word frame if sampling finds such edits and that frame is clearly smaller, and otherwise a zstd frame.
   /// - Parameter mayHaveNumbers: `false` skips the search for a word frame.
   package static func compress(
-    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false, mayHaveNumbers: Bool = true
+    _ plain: [UInt8], prefix: [UInt8], level: Int32, index: PrefixCodec.Index = .sparse,
+    mayHaveNumbers: Bool = true
   ) throws(CodecError) -> Frame {
     func zstd(_ level: Int32, mostlyMatches: Bool = false) throws(CodecError) -> Frame {
       let body = try PrefixCodec.compress(
-        plain, prefix: prefix, level: level, isThorough: isThorough, mostlyMatches: mostlyMatches)
+        plain, prefix: prefix, level: level, index: index, mostlyMatches: mostlyMatches)
       return Frame(body: body, rest: (plain.count, body.count))
     }
     guard prefix.count + plain.count <= PrefixCodec.maximumBytes else { return try zstd(level) }
@@ -229,7 +230,7 @@ package enum DenseCodec {
   }
 
   /// Text has hardly any control characters below the tab.
-  private static func isText(_ plain: [UInt8]) -> Bool {
+  static func isText(_ plain: [UInt8]) -> Bool {
     let sample = stride(from: 0, to: plain.count, by: 127)
     return 128 * sample.count { plain[$0] < 9 } < sample.underestimatedCount
   }

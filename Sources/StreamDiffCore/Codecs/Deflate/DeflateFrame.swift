@@ -88,7 +88,8 @@ package enum DeflateFrame {
     writer.append(content.text.count)
     let level = content.level(for: level)
     let body = try DenseCodec.compress(
-      content.text, prefix: old.text, level: level, isThorough: level < 6, mayHaveNumbers: false)
+      content.text, prefix: old.text, level: level, index: level < 6 ? .dense : .sparse, mayHaveNumbers: false
+    )
     return (writer.bytes + body.bytes, missed)
   }
 

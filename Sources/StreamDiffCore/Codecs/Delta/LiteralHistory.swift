@@ -16,7 +16,7 @@ struct LiteralHistory: Sendable {
       switch effort {
       case .quick: try PrefixCodec.compress(literals, shortPrefix: blocks, level: level)
       case .thorough:
-        try PrefixCodec.compress(literals, prefix: recent + blocks, level: level, isThorough: true)
+        try PrefixCodec.compress(literals, prefix: recent + blocks, level: level, index: .dense)
       }
     remember(literals)
     return frame

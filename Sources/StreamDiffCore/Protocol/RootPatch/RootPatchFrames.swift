@@ -10,11 +10,13 @@ package struct RootPatchFrameWriter: Sendable {
   package init(after header: RootPatchHeader) { digest = SHA256.digest(header.encoded) }
 
   /// Compresses the data of a frame that has some.
-  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32)
+  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, effort: PatchEffort)
     throws(CodecError) -> DenseCodec.Frame
   {
     // Higher levels find better matches by themselves than a dense long-distance index gives them.
-    try DenseCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6)
+    guard level < 6 else { return try DenseCodec.compress(data, prefix: prefix, level: level) }
+    let isQuickText: Bool = effort == .quick && DenseCodec.isText(data)
+    return try DenseCodec.compress(data, prefix: prefix, level: level, index: isQuickText ? .medium : .dense)
   }
 
   package mutating func frame(plan: [UInt8], data: [UInt8], packedData: [UInt8], level: Int32)

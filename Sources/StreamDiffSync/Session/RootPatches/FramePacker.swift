@@ -25,6 +25,7 @@ struct FramePacker {
     fileprivate let prefix: [UInt8]
     /// The parts of the prefix that have deflate streams, if the data has some.
     fileprivate let deflateRuns: [Range<Int>]
+    fileprivate let effort: @Sendable () -> PatchEffort
     fileprivate var isSearched: Bool = false
 
     func pack(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
@@ -36,7 +37,7 @@ struct FramePacker {
 
     private func compress(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
       func plain(_ level: Int32) throws -> DenseCodec.Frame {
-        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level)
+        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, effort: effort())
       }
       let result = try deflate?.compress(
         prefix: prefix, runs: deflateRuns, isSearched: isSearched, level: level, plain: plain)
@@ -109,6 +110,7 @@ struct FramePacker {
 
   /// Asked when a compression starts, on any thread. A frame may have waited for a core while the link was measured.
   let level: @Sendable () -> Int32
+  private let effort: @Sendable () -> PatchEffort
   private let search: BaseSearch?
   private var budget: SearchBudget?
   private var locator: ContentLocator = ContentLocator()
@@ -116,7 +118,10 @@ struct FramePacker {
   /// Whether the last frame needed the search. The next one of the same file then starts with it.
   private(set) var isFollowing: Bool = false
 
-  init(level: @escaping @Sendable () -> Int32, search: BaseSearch?) {
+  init(
+    level: @escaping @Sendable () -> Int32, effort: @escaping @Sendable () -> PatchEffort, search: BaseSearch?
+  ) {
+    self.effort = effort
     (self.level, self.search, budget) = (level, search, search?.budget)
   }
 
@@ -207,6 +212,6 @@ struct FramePacker {
         try base.file(key).map { try oldFiles.mayHaveStreams($0, in: base) } ?? false
       }
     }
-    return Attempt(references: references, prefix: prefix, deflateRuns: runs)
+    return Attempt(references: references, prefix: prefix, deflateRuns: runs, effort: effort)
   }
 }

@@ -111,12 +111,13 @@ struct RootPatchBuilder {
 
   init(
     _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent,
-    level: @escaping @Sendable () -> Int32, search: BaseSearch?,
+    level: @escaping @Sendable () -> Int32, effort: @escaping @Sendable () -> PatchEffort,
+    search: BaseSearch?,
     sampling: Sampling? = nil, write: @escaping Write
   ) {
     self.sampling = sampling
     if search != nil, sampling == nil { members = MemberSearch(newBytes: header.putBytes) }
-    packer = FramePacker(level: level, search: search)
+    packer = FramePacker(level: level, effort: effort, search: search)
     self.base = base
     self.target = target
     self.write = write

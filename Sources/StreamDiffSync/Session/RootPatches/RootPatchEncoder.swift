@@ -167,7 +167,7 @@ package struct RootPatchEncoder {
       level: { [chooseLevel, header, effort] in
         level ?? chooseLevel(RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
       },
-      search: search, sampling: sampling, write: write)
+      effort: effort, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
     if sampling == nil { (builder.didSendWhole, builder.didPack) = (didSendWhole, didPack) }
