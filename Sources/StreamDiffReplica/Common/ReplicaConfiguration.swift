@@ -45,6 +45,8 @@ public struct ReplicaConfiguration: Sendable {
   public var diskFloor: UInt64?
   /// Whether an idle replica writes zeros to its next log segments, which makes their syncs quicker.
   package var prefillsLog = true
+  /// Whether an idle server encodes the shared copy of a first version before a machine asks for it.
+  package var preparesFirstCopies: Bool = true
   /// The feature level that this replica commits by itself when it leads. All members must support it.
   package var baselineLevel: FeatureLevel = .baseline
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.

@@ -97,6 +97,16 @@ def test_the_second_machine_starts_one_encoding_for_all_later_ones(tmp_path, ser
     assert update["patches"] == 1 and update["bytes_received"] < 20_000
 
 
+def test_an_idle_server_prepares_the_copy_of_a_first_version(tmp_path):
+    with Server(tmp_path / "data", environment={"STREAMDIFF_PREPARE_COPIES": "on"}) as server:
+        publish(tmp_path, server, {"weights": random.Random(1).randbytes(3_000_000)}, "noise")
+        wait_until(lambda: counter(server, "patches_skipped"), 90, "the end of the attempt")
+        publish(tmp_path, server)
+        wait_until(lambda: "prepared the shared copy of keyspace app" in server.log_text(), 90, "the copy")
+        assert deploy(tmp_path / "dest", server)["patches"] == 1
+        assert counter(server, "patches_encoded") == 1 and "keyspace noise for" not in server.log_text()
+
+
 def test_a_group_encodes_once_for_machines_that_ask_together(tmp_path, group):
     publish(tmp_path, group.leader())
     group.agreed()

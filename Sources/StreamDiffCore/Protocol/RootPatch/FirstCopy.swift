@@ -7,6 +7,16 @@ package enum FirstCopy {
   /// A file has at least two entries, and may take one more block of 4 KiB than its size.
   private static let bytesPerEntry: Int = 2 << 10
 
+  /// Whether a server encodes a version before any machine asks for it. All machines of a keyspace's first version are new.
+  /// - Parameter former: the versions that the keyspace had before.
+  package static func isPrepared(_ content: KeyspacePosition, after former: [KeyspacePosition]) -> Bool {
+    content.bytes >= leastBytes && former.allSatisfy { $0.entries == 0 }
+  }
+
+  /// Whether a server has time for an encoding that nobody has asked for.
+  /// - Parameter load: the processors that its other threads keep busy.
+  package static func isIdle(load: Double, processors: Double) -> Bool { load <= processors / 8 }
+
   /// Whether a machine with this much free disk space may get the content as a patch, which it saves beside its new tree.
   package static func suits(_ content: KeyspacePosition, patchBytes: Int = 0, room: UInt64) -> Bool {
     let needed = content.bytes + content.bytes / 16 + content.entries * bytesPerEntry + patchBytes

@@ -9,6 +9,7 @@ final class PatchCounters: Sendable {
   let encoded = Count()
   let fetched: Count = Count()
   let skipped = Count()
+  let preparationMicroseconds: Count = Count()
   let damaged: Count = Count()
   let mirrorRounds = (decoded: Count(), declined: Count())
   let pushPatches = (decoded: Count(), declined: Count())
@@ -41,6 +42,11 @@ final class PatchCounters: Sendable {
     report.add(
       .counter("patches_damaged", "Stored patches that were dropped because they were damaged."),
       damaged.value)
+    report.add(
+      .counter(
+        "first_copy_preparation_seconds",
+        "Processor time of shared copies that were encoded before a machine asked."),
+      Double(preparationMicroseconds.value) / 1e6)
     report.add(
       .counter("mirror_patches_decoded", "Mirror rounds that this target received as patches."),
       mirrorRounds.decoded.value)

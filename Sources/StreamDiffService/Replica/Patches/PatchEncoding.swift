@@ -1,9 +1,6 @@
-import CLinux
-import Glibc
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffWire
-import SwiftOverlayShims  // a debug build may take it for the origin of timespec and stat
 import Synchronization
 
 /// Runs one job on the calling thread: it fetches the patch from the leader or encodes it, and adds it to the cache.
@@ -19,15 +16,23 @@ struct PatchEncoding {
   private static let listBytes: Int = 4 << 20
   /// How often a job that pauses or fetches looks at its state.
   private static let pollPeriod: Duration = .milliseconds(20)
+  /// How long a job that nobody has asked for waits for spare time. Its views keep deleted values on disk meanwhile.
+  private static let longestUnaskedPause: Duration = .seconds(60)
 
   let job: PatchJob
   let keeper: RootPatchKeeper
+  private let spareTime: SpareTime = SpareTime()
 
   private var state: AsyncCondition<PatchJobs> { keeper.state }
   private var isFirstCopy: Bool { job.origin == .firstCopy }
   private var isAwaited: Bool { state.withLock { $0[running: job.id]?.isAwaited == true } }
 
+  private var isUnasked: Bool {
+    state.withLock { $0[running: job.id].map { $0.isUnasked && !$0.isCancelled } ?? false }
+  }
+
   func run() throws {
+    if job.isUnasked { try giveWay(for: .zero) }
     guard let (old, new) = try job.contents(), old.tree.root != new.tree.root else { return }
     let key = job.key ?? RootPatchCache.Key(keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root)
     guard try job.key != nil || addSelections(from: old, to: new) else { return }
@@ -108,6 +113,7 @@ struct PatchEncoding {
     }
     var patch: RootPatch?
     var counter = keeper.counts.encoded
+    let cpuBefore: Duration = SpareTime.threadTime
     do {
       try check()
       state.withLock { $0[running: job.id]?.prospect.wait = RootPatchWait() }
@@ -133,7 +139,6 @@ struct PatchEncoding {
         }
       }
     } catch is Known { return }
-    (patch == nil ? keeper.counts.skipped : counter).add(1)
     state.update { [patch] state in
       // A receiver may have asked with a view from before a drop.
       guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace, !state.cache.knows(key) else {
@@ -143,6 +148,8 @@ struct PatchEncoding {
       if isFirstCopy, state[running: job.id]?.isCancelled != false { return }
       state.cache.insert(patch, for: key)
     }
+    (patch == nil ? keeper.counts.skipped : counter).add(1)
+    if job.isUnasked { keeper.notePrepared(patch, of: job.keyspace, cpu: SpareTime.threadTime - cpuBefore) }
   }
 
   // MARK: Encoding
@@ -150,15 +157,15 @@ struct PatchEncoding {
   private func makeSpool() -> PatchSpool { keeper.makeSpool(isFirstCopy: isFirstCopy) }
 
   private func encode(with encoder: RootPatchEncoder, _ policy: RootPatchPolicy) throws -> RootPatch? {
-    var last = (time: ContinuousClock.now, cpu: Self.threadTime)
+    var last = (time: ContinuousClock.now, cpu: SpareTime.threadTime)
     var total = (time: Duration.zero, cpu: Duration.zero)
     let level = isFirstCopy ? FirstCopy.level : nil
     return try encoder.patch(policy: policy, into: makeSpool(), level: level) { progress in
-      let (time, cpu) = (ContinuousClock.now - last.time, Self.threadTime - last.cpu)
+      let (time, cpu) = (ContinuousClock.now - last.time, SpareTime.threadTime - last.cpu)
       total = (total.time + time, total.cpu + cpu)
       record(progress, of: encoder.header.putBytes, share: total.cpu / max(total.time, .microseconds(1)))
-      giveWay(for: min(.seconds(1), (time - cpu) * 2))
-      last = (.now, Self.threadTime)
+      try giveWay(for: min(.seconds(1), (time - cpu) * 2))
+      last = (.now, SpareTime.threadTime)
     }
   }
 
@@ -179,19 +186,19 @@ struct PatchEncoding {
   }
 
   /// Pauses while `delaysUpdate` holds, and while no receiver waits for the patch. A thread cannot return from a low priority without privileges, so the job
-  /// instead pauses in proportion to the time for which it had to wait for a processor.
-  private func giveWay(for pause: Duration) {
+  /// instead pauses in proportion to the time for which it had to wait for a processor. A job that nobody has asked for also pauses while
+  /// the server is busy.
+  /// - Throws: `CancellationError` if such a job has waited too long.
+  private func giveWay(for pause: Duration) throws {
     let (began, bell) = (ContinuousClock.now, Doorbell())
     while delaysUpdate || .now + Self.pollPeriod <= began + pause && !isAwaited {
       bell.wait(for: Self.pollPeriod)
     }
+    while isUnasked, !spareTime.isAvailable() {
+      guard .now - began < Self.longestUnaskedPause else { throw CancellationError() }
+      bell.wait(for: Self.pollPeriod)
+    }
     state.withLock { $0[running: job.id]?.prospect.start += .now - began }
-  }
-
-  private static var threadTime: Duration {
-    var time = timespec()
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
-    return .seconds(time.tv_sec) + .nanoseconds(time.tv_nsec)
   }
 
   // MARK: Fetching

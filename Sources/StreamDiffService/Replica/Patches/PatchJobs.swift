@@ -16,7 +16,7 @@ struct PatchJob: Sendable {
     case publication
     /// A tag's move that followers watch.
     case move
-    /// New machines have asked for a version.
+    /// A version for new machines.
     case firstCopy
     /// The step of `PatchHistory` to the version that this entry has published.
     case step(LogIndex)
@@ -32,6 +32,8 @@ struct PatchJob: Sendable {
   var due: ContinuousClock.Instant = .now
   /// If not, the job gives way to running pushes and to all other work.
   var isAwaited: Bool = true
+  /// A first copy that no machine has asked for. It runs only while the server is idle.
+  var isUnasked: Bool = false
   var wasInterrupted: Bool = false
   var isCancelled: Bool = false
   var prospect: PatchProspect = PatchProspect()
@@ -62,6 +64,7 @@ struct PatchJob: Sendable {
   mutating func hurry() {
     due = min(due, .now)
     isAwaited = true
+    isUnasked = false
   }
 }
 
@@ -122,6 +125,12 @@ struct PatchJobs: Sendable {
     for index in running.indices where isHurried(running[index]) { running[index].hurry() }
   }
 
+  /// Lets a first copy continue on a busy server.
+  mutating func noteDemand(for key: RootPatchCache.Key) {
+    for index in waiting.indices where waiting[index].key == key { waiting[index].isUnasked = false }
+    for index in running.indices where running[index].key == key { running[index].isUnasked = false }
+  }
+
   /// - Returns: `false` if the queue is full.
   mutating func add(_ job: PatchJob) -> Bool {
     if job.isStep {
@@ -135,6 +144,8 @@ struct PatchJobs: Sendable {
       return true
     }
     let queued = waiting.indices.filter { waiting[$0].lane.sharesQueue(with: job.lane) }
+    // Most of the queue stays free for machines.
+    if job.isUnasked, queued.count >= EncodingLane.maximumWaiting / 4 { return false }
     // Pushes in quick succession must not fill the queue.
     if queued.count >= EncodingLane.maximumWaiting / 2 { waiting[queued[0]].hurry() }
     guard queued.count < EncodingLane.maximumWaiting else { return false }

@@ -19,7 +19,10 @@ extension RootPatchKeeper {
     }
     let key = Self.key(ofFirstCopy: position.root, in: keyspace)
     guard answer == .wait || state.withLock({ $0.cache.knows(key) }) else {
-      if answer == .encodeForLater { add(job(for: key, of: content, in: keyspace, isAwaited: false)) }
+      if answer == .encodeForLater {
+        state.withLock { $0.noteDemand(for: key) }
+        add(job(for: key, of: content, in: keyspace, isAwaited: false))
+      }
       return nil
     }
     do {
@@ -28,6 +31,25 @@ extension RootPatchKeeper {
     } catch is Fallback {
       return nil
     }
+  }
+
+  /// Queues the encoding of a keyspace's first version. It does not block.
+  func prepareFirstCopy(
+    of keyspace: KeyspaceRecord, from former: [VersionRecord], to present: [VersionRecord]
+  ) {
+    guard preparesFirstCopies, keyspace.kind == .directory, let version = present.last,
+      FirstCopy.isPrepared(version.position, after: former.map(\.position))
+    else { return }
+    let key = Self.key(ofFirstCopy: version.root, in: keyspace)
+    var job = PatchJob(
+      keyspace: keyspace, origin: .firstCopy, key: key, due: .now + Self.delay, isAwaited: false
+    ) { [store] in
+      guard let view = try store.view().pinned(to: key.to, of: keyspace.name) else { return nil }
+      let content = try ReplicaContent(view, keyspace: keyspace.name)
+      return content.keyspace == keyspace ? (ReplicaContent(emptying: content), content) : nil
+    }
+    job.isUnasked = true
+    add(job)
   }
 
   func endPull(_ pull: UInt64) { state.withLock { $0.firstCopies.end(pull) } }

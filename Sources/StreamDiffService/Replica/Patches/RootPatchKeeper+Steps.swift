@@ -13,6 +13,7 @@ extension RootPatchKeeper {
     else { return clearSteps(of: keyspace) }
     withdrawFirstCopies(of: keyspace, except: present.records.map(\.root))
     guard steps.isEnabled else { return }
+    prepareFirstCopy(of: keyspace, from: former.records, to: present.records)
     for (old, new) in steps.apply(changes, in: keyspace.id, from: former, to: present) {
       let key = RootPatchCache.Key(keyspace: keyspace.id, from: old.root, to: new.root)
       // A restart would lose the step of a forgotten version. Any other encoding lets a rollout begin first.

@@ -38,6 +38,7 @@ final class RootPatchKeeper: Sendable {
   let started: ContinuousClock.Instant = .now
   let replica: SteppedReplica
   let steps: SavedSteps
+  let preparesFirstCopies: Bool
   private let pushes: PushViews
   private let logger: Logger
   private let files: PatchFiles
@@ -54,6 +55,7 @@ final class RootPatchKeeper: Sendable {
     let freeBytes: @Sendable () -> Int = { Int(clamping: replica.diskHeadroom().available) }
     (store, pushes, self.logger, self.replica) = (replica.store, replica.pushes, logger, replica)
     memoryBytes = cache.policy.patchBytes
+    preparesFirstCopies = configuration.preparesFirstCopies
     scrubPeriod = configuration.scrubPeriod
     noteDamage = { [counts] symptom in
       counts.damaged.add(1)
@@ -129,6 +131,16 @@ final class RootPatchKeeper: Sendable {
     guard let failure else { return counts.mirrorRounds.decoded.add(1) }
     counts.mirrorRounds.declined.add(1)
     logger.warning("a mirror's round continues without its patch: \(failure)")
+  }
+
+  /// Reports what a first copy has cost that was begun unasked.
+  /// - Parameter patch: `nil` if it does not pay.
+  func notePrepared(_ patch: RootPatch?, of keyspace: KeyspaceRecord, cpu: Duration) {
+    counts.preparationMicroseconds.add(Int(cpu.seconds * 1e6))
+    guard let patch else { return }
+    logger.info(
+      "prepared the shared copy of keyspace \(keyspace.name) for new machines: \(readable(bytes: patch.header.putBytes)) as \(readable(bytes: patch.byteCount)), in \(fixed(cpu.seconds, digits: 2)) s of processor time"
+    )
   }
 
   /// Counts a push that came as a patch.

@@ -38,6 +38,18 @@ import Testing
     #expect(ask(&demand, 1, resuming: true) == .wait)
   }
 
+  @Test("only the first content of a keyspace is encoded unasked, unless it is small") func prepared() {
+    let content = KeyspacePosition(root: root, entries: 1000, bytes: 100_000_000)
+    #expect(FirstCopy.isPrepared(content, after: []) && FirstCopy.isPrepared(content, after: [.empty]))
+    #expect(!FirstCopy.isPrepared(content, after: [.empty, content]))
+    #expect(!FirstCopy.isPrepared(KeyspacePosition(root: root, entries: 10, bytes: 50_000), after: []))
+  }
+
+  @Test("a small server that serves one download is not idle") func idle() {
+    #expect(FirstCopy.isIdle(load: 0.05, processors: 2) && !FirstCopy.isIdle(load: 0.6, processors: 2))
+    #expect(FirstCopy.isIdle(load: 0.6, processors: 16))
+  }
+
   @Test("the patch and the files must both fit") func room() {
     let content = KeyspacePosition(root: root, entries: 1000, bytes: 100_000_000)
     #expect(FirstCopy.suits(content, patchBytes: 10_000_000, room: 125_000_000))
