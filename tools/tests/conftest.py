@@ -24,6 +24,8 @@ sys.path += map(str, Path(__file__).parent.glob("*/"))
 
 # Otherwise each server writes 128 MiB of zeros in its first idle second. `test_programs.PREFILLED` keeps that.
 os.environ["STREAMDIFF_LOG_PREFILL"] = "off"
+# Otherwise it depends on timing whether a new machine gets a shared copy. `test_first_copy.py` turns that on.
+os.environ["STREAMDIFF_PREPARE_COPIES"] = "off"
 
 
 @pytest.fixture
