@@ -266,7 +266,8 @@ struct Serve: AsyncParsableCommand {
       throw ValidationError("--readdress needs the new addresses: --peers, or --advertise in a group of one")
     }
     guard flags.dataDir != "" else { throw ValidationError("--data-dir is empty") }
-    _ = try Self.prefillsLog()
+    _ = try Self.isOn("STREAMDIFF_LOG_PREFILL")
+    _ = try Self.isOn("STREAMDIFF_PREPARE_COPIES")
     _ = try tunables.settings(from: AdaptationSettings())
     do { try AdaptationSettings.check(requested: serverRate) } catch {
       throw ValidationError("--\(error.detail)")
@@ -291,12 +292,12 @@ struct Serve: AsyncParsableCommand {
     flags.serverRateMax.map { [Setting(name: Tunable.serverRateMax.rawValue, value: $0)] } ?? []
   }
 
-  /// Reads `STREAMDIFF_LOG_PREFILL`.
-  private static func prefillsLog() throws(ValidationError) -> Bool {
-    switch getenv("STREAMDIFF_LOG_PREFILL").map({ String(cString: $0) }) ?? "" {
+  /// Reads a variable that turns some background work off.
+  private static func isOn(_ variable: String) throws(ValidationError) -> Bool {
+    switch getenv(variable).map({ String(cString: $0) }) ?? "" {
     case "", "on": return true
     case "off": return false
-    case let other: throw ValidationError("STREAMDIFF_LOG_PREFILL=\(printable(other.utf8)): choose on or off")
+    case let other: throw ValidationError("\(variable)=\(printable(other.utf8)): choose on or off")
     }
   }
 
@@ -342,7 +343,8 @@ struct Serve: AsyncParsableCommand {
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
       replica.diskFloor = flags.diskFloor?.bytes
-      replica.prefillsLog = try Self.prefillsLog()
+      replica.prefillsLog = try Self.isOn("STREAMDIFF_LOG_PREFILL")
+      replica.preparesFirstCopies = try Self.isOn("STREAMDIFF_PREPARE_COPIES")
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []
       var server = ServerConfiguration(
         directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
