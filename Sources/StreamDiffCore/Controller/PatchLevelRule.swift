@@ -11,6 +11,8 @@ struct PatchLevelRule: Sendable {
   private static let fastRate: Double = 1e6
   /// A smaller backlog may be gone before the next observation.
   private static let leastBacklog: Double = 32 * 1024
+  /// A link that has carried this much without delay is not the limit. A traffic shaper usually lets less pass at once.
+  private static let leastPromptBytes: Double = 96 * 1024
   /// How long after its first frame an encoder may wait for the link's rate.
   private static let patience: Duration = .milliseconds(400)
 
@@ -18,6 +20,9 @@ struct PatchLevelRule: Sendable {
   private var isMeasuring: Bool = true
   private var firstFrame: Duration?
   private var backlogBytes: Double = 0
+  /// What has arrived since the link last held a frame back. An encoder that is slower than its link never measures a rate.
+  private var promptBytes: Double = 0
+  private var lastTime: Duration = .zero
   /// The work of a recent frame, in bytes at the usual speed of its level.
   private var frameWork: Double?
 
@@ -25,6 +30,9 @@ struct PatchLevelRule: Sendable {
   mutating func update(_ observation: Observation, _ link: LinkEstimate, _ settings: AdaptationSettings)
     -> Int32?
   {
+    let interval: Duration = observation.time - exchange(&lastTime, with: observation.time)
+    let isDelayed: Bool = link.arrivedBytes < min(backlogBytes, Self.fastRate * interval.seconds)
+    promptBytes = isDelayed ? 0 : promptBytes + link.arrivedBytes
     for frame in observation.patchFrames {
       backlogBytes += Double(frame.payloadBytes)
       let work = frame.time.seconds * Self.usualSpeed(of: frame.level)
@@ -47,7 +55,7 @@ struct PatchLevelRule: Sendable {
   ///   - bytes: those of the frames since the last observation.
   ///   - leastRate: what the link is known to carry.
   func pace(afterEncoding bytes: Int, leastRate: Double) -> PatchPace {
-    guard leastRate < Self.fastRate else { return .free }
+    guard leastRate < Self.fastRate, promptBytes < Self.leastPromptBytes else { return .free }
     guard isMeasuring else { return Double(bytes) >= Self.leastBacklog ? .paused : .free }
     return backlogBytes + Double(bytes) >= Self.leastBacklog ? .paused : .oneFrame
   }

@@ -92,6 +92,26 @@ struct PatchLevelTests {
     }
   }
 
+  @Test("an encoder that never fills its link stops waiting for it, until the link holds a frame back")
+  func promptLink() {
+    var (controller, link) = (TransferController(.ofClient), LinkSample())
+    (link.minRTT, link.rtt) = (.milliseconds(20), .milliseconds(20))
+    var paces: [PatchPace] = []
+    // Each step encodes 40 kB. The link carries all of it, and at last a tenth.
+    for (step, arrived) in ([0, 40_000, 40_000, 40_000, 40_000, 4000] as [UInt64]).enumerated() {
+      link.bytesAcknowledged += arrived
+      link.bytesSent = link.bytesAcknowledged
+      var observation = Observation()
+      (observation.time, observation.isPatch, observation.link) = (.milliseconds(50 * step + 50), true, link)
+      observation.patchFrames = [
+        CodecProbeResult(level: 9, plainBytes: 1 << 21, payloadBytes: 40_000, time: .milliseconds(40))
+      ]
+      _ = controller.receive(observation)
+      paces.append(controller.patchPace(afterEncoding: 40_000))
+    }
+    #expect(paces == [.paused, .paused, .paused, .free, .free, .paused])
+  }
+
   @Test("a receiver's own rates replace those of a report, and the reason if it is old")
   func correction() {
     var report = AdaptationReport(of: TransferController())
