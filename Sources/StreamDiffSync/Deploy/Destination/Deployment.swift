@@ -16,7 +16,8 @@ import Synchronization
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
 ///                              remembers, seals/: each `TreeSeal`, former/: the `FormerFiles`, the `RecordFile`,
 ///                              `carrying` and reserve/: see `InPlaceSwitch`, `order`: a link that holds the `TreeOrder`,
-///                              `lock`: see `DestinationLock`, and `activated`: a link to the last tree whose command succeeded
+///                              `lock`: see `DestinationLock`, `deaths`: see `DeathCounter`,
+///                              and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
