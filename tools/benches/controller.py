@@ -2,7 +2,7 @@
 
 Each run has a new link and new servers, and ends with a comparison of the copy. Runs never overlap. The links have a
 round trip of 20 ms, or 1 ms at 1 Gbit/s, and the hosts have the network settings of the Debian package. The falling
-link changes after 20 MB, which is about half of the copy.
+link changes after 20 MB, which is about half of the copy. On busy hosts, six endless loops compete for each processor.
 
   default  no flags
   fixed    each level of the row, with `--policy fixed`; the table shows the quickest, and level 3
@@ -98,6 +98,7 @@ class Row(NamedTuple):
 
 OFFICE = Link(20)
 RACK = Link(1000, rtt_milliseconds=1)
+BUSY_RACK = RACK._replace(busy_loops=6)
 FALLING = Link(200, change=RateChange(after_bytes=20_000_000, megabits=40))
 OFFICE_LEVELS = ("3", "9", "12")
 RACK_LEVELS = (NO_CODEC, "-1", "1", "3")
@@ -105,6 +106,7 @@ ROWS = {
     "publish-2": Row("`publish`", bulk_paths.first_publish, CODE, Link(2), ("3", "12", "17")),
     "publish-50": Row("`publish`", bulk_paths.first_publish, JSON, Link(50), ("3", "6", "9")),
     "publish-1000": Row("`publish`", bulk_paths.first_publish, JSON, RACK, RACK_LEVELS),
+    "publish-busy": Row("`publish`", bulk_paths.first_publish, JSON, BUSY_RACK, (NO_CODEC, "1")),
     "deploy-20": Row("`deploy`", bulk_paths.first_deploy, SOURCE, OFFICE, OFFICE_LEVELS),
     "deploy-1000": Row("`deploy`", bulk_paths.first_deploy, LIBRARIES, RACK, RACK_LEVELS),
     "deploy-falling": Row("`deploy`", bulk_paths.first_deploy, LIBRARIES, FALLING, ("3", "6", "9")),

@@ -4,11 +4,16 @@
 /// ends some work, and large ones shrink more: with 1 MiB a fast link carries a fifth more than with 64 KiB. Each size is half of
 /// the next larger one, and a size stays while it takes 0.7 to 2.8 times as long, so that it does not follow every small
 /// change of the rate.
+///
+/// If a host limits the transfer, its rate says little about the network, and small chunks would slow it further: a starved
+/// host needs twice the processor time for 64 KiB as for 1 MiB. A chunk then has what the transfer moves in 200 ms.
 struct ChunkSizer: Sendable {
   /// Plain bytes of the first chunks, and of all for a peer that does not answer: what waits for it takes memory.
   static let usual = 64 << 10
   /// Seconds that one chunk of up to `usual` bytes may take on the wire, and a larger one.
   private static let (wireTime, wireTimeOfLarge) = (0.05, 0.01)
+  /// Seconds of the transfer that one chunk may hold while the network has room.
+  private static let hostTime: Double = 0.2
 
   private(set) var bytes: Int?
 
@@ -16,11 +21,15 @@ struct ChunkSizer: Sendable {
   ///   - rate: bytes per second that the network takes when it is full; `nil` while unknown.
   ///   - moving: bytes per second that it takes for certain; 0 before the receiver has acknowledged anything.
   ///   - ratio: plain bytes over payload.
+  ///   - hasRoom: the network has not held the sender back lately.
   /// - Returns: plain bytes of a chunk.
-  mutating func update(full rate: Double?, moving: Double, ratio: Double, _ bounds: AdaptationBounds) -> Int {
+  mutating func update(
+    full rate: Double?, moving: Double, ratio: Double, hasRoom: Bool = false, _ bounds: AdaptationBounds
+  ) -> Int {
     let largest = Double(bounds.chunk.upperBound)
     var next = min(largest, Double(bytes ?? Self.usual))
-    var target = max(Double(Self.usual), moving * ratio * Self.wireTimeOfLarge)
+    let time = hasRoom ? Self.hostTime : Self.wireTimeOfLarge
+    var target = max(Double(Self.usual), moving * ratio * time)
     if let rate {
       target = min(target, rate * ratio * Self.wireTime)
     } else if next < Double(Self.usual) {

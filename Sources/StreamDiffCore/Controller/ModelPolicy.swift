@@ -29,7 +29,8 @@ struct ModelPolicy: AdaptationPolicy {
     if observation.acknowledgedBytes > 0 { isAnswered = true }
     let moving = isAnswered ? encoding.network.certain : 0
     let before = chunk.bytes
-    let bytes = chunk.update(full: link.busyRate, moving: moving, ratio: ratio, bounds)
+    let hasRoom = !link.isBusy && !encoding.network.isMeasured
+    let bytes = chunk.update(full: link.busyRate, moving: moving, ratio: ratio, hasRoom: hasRoom, bounds)
     let now = observation.time
     if let before, before != bytes { chunkReason = Self.reason(from: before, to: bytes, link, bounds, now) }
     if chunkReason?.text(at: now, rate: link.busyRate) == nil { chunkReason = nil }

@@ -39,6 +39,9 @@ struct NetworkRate: Sendable {
   /// A rate that the network takes for certain.
   var certain: Double { measured?.rate ?? Self.certainHeadroom * delivered }
 
+  /// Whether the network was full so recently that its rate is still known.
+  var isMeasured: Bool { measured != nil }
+
   /// - Returns: before anything was sent, what the network takes at the beginning, whatever it takes later.
   static func guess(_ link: LinkEstimate) -> Double? {
     guard let rtt = link.minRTT, rtt > .zero else { return nil }

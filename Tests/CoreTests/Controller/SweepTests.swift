@@ -194,6 +194,21 @@ struct SweepTests {
     }
   }
 
+  @Test(
+    "chunks stay large while a host is the limit, and shrink when the network is",
+    arguments: [false, true])
+  func starvedHost(isReceiver: Bool) {
+    var now = Conditions()
+    now.rate = 125e6
+    if isReceiver { now.receiver = 5e6 } else { now.rest = 5e6 }
+    var transfer = VirtualTransfer(seed: 1)
+    _ = transfer.run(now, seconds: 3, settle: 0)
+    #expect(transfer.controller.decision.settings.bytes >= 512 << 10)
+    now.rate = 250e3
+    _ = transfer.run(now, seconds: 3, settle: 0)
+    #expect(transfer.controller.decision.settings.bytes <= 128 << 10)
+  }
+
   @Test("a reason cites the link as it is, and each change of the chunk size has one") func reasons() {
     var now = Conditions()
     var transfer = VirtualTransfer(seed: 1)

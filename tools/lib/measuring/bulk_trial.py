@@ -1,6 +1,8 @@
 """One timed copy across a link of its own, whichever program makes it."""
 
 import contextlib
+import os
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -28,9 +30,13 @@ class Link(NamedTuple):
     megabits: int
     rtt_milliseconds: int = 20
     change: RateChange | None = None
+    # Endless loops for each processor, which compete with both ends during the copy.
+    busy_loops: int = 0
 
     @property
     def title(self) -> str:
+        if self.busy_loops:
+            return f"{self.megabits:,}, busy hosts"
         return f"{self.megabits} to {self.change.megabits}" if self.change else f"{self.megabits:,}"
 
 
@@ -56,7 +62,7 @@ class Trial:
         """Starts when the servers and the disk are idle."""
         settle(self.server_pids)
         before = self._delivered_bytes()
-        with self._changing_link():
+        with self._changing_link(), busy_processors(self.link.busy_loops):
             start = time.monotonic()
             yield
             seconds = time.monotonic() - start
@@ -89,6 +95,15 @@ class Trial:
     def _delivered_bytes(self) -> int:
         stats = self.lab.stats()
         return int(stats["up"]["bytes_out"] + stats["down"]["bytes_out"])
+
+
+@contextlib.contextmanager
+def busy_processors(loops_for_each: int) -> Iterator[None]:
+    with contextlib.ExitStack() as stack:
+        for _ in range(loops_for_each * len(os.sched_getaffinity(0))):
+            loop = stack.enter_context(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+            stack.callback(loop.kill)
+        yield
 
 
 def interface_bytes() -> int:
