@@ -11,7 +11,7 @@ import select
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -117,7 +117,6 @@ class Pipeline(contextlib.ExitStack):
 
     def start(self) -> None:
         self.serve()
-        self.tokens = {"client": self.invite("--publish"), "follower": self.invite()}
         fresh_copy(self.old, self.source)
         self.run(self.prefix("client"), *self.pushing)
         for dest in self.dests:
@@ -141,6 +140,7 @@ class Pipeline(contextlib.ExitStack):
             BackgroundCommand(self.work, *serving, prefix=self.on_server, binary=self.binary)
         )
         self.server.wait_until(lambda: "ready" in self.server.stdout.read_text(), "the server's start")
+        self.tokens = {"client": self.invite("--publish"), "follower": self.invite()}
 
     def invite(self, *flags: str) -> str:
         return str(json.loads(self.run(self.on_server, "invite", KEYSPACE, *flags, "--json"))["token"])
@@ -277,10 +277,16 @@ def wait_for_switch(follower: BackgroundCommand, earlier_rounds: int) -> None:
     )
 
 
-def ship_with_rsync(work: Path, versions: Versions, lab: Lab, machines: int) -> Shipment:
+def rsync_daemon(work: Path, lab: Lab) -> Rsync:
+    return Rsync(work, lab.right.address, lab.right.command, lab.left.command)
+
+
+def ship_with_rsync(
+    work: Path, versions: Versions, lab: Lab, machines: int, start_peer: Callable[[Path, Lab], Rsync] = rsync_daemon
+) -> Shipment:
     """Updates a daemon's copy. All machines then build a new tree beside the former one. `sync` follows each hop."""
     old, new = versions
-    daemon = Rsync(work, lab.right.address, lab.right.command, lab.left.command)
+    daemon = start_peer(work, lab)
     trees = [work / f"next-{number}" for number in range(machines)]
     try:
         source, former = fresh_copy(old, work / "source"), work / "former"
