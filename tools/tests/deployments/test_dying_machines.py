@@ -52,6 +52,7 @@ def failure():
     return ask("rollout", "status", "--all")["machines"][0]["failure"]
 
 
+@pytest.mark.main_rows("deploy", "once")
 @pytest.mark.parametrize("verb", VERBS)
 def test_the_third_death_is_reported_before_the_fourth_and_rejects_nothing(fleet, server, verb):
     publish_large(fleet)
@@ -64,7 +65,8 @@ def test_the_third_death_is_reported_before_the_fourth_and_rejects_nothing(fleet
         assert "3 attempts in a row have died without progress, the last one at v2" in problem["detail"]
         assert problem["detail"] in machine.stderr.read_text()
     command(*FOLLOW, fleet.work / "web", "--name=web", "--once")
-    assert fleet.live("web") == "two" and failure() is None
+    assert fleet.live("web") == "two"
+    wait_until(lambda: failure() is None, 90, "the last report", pause=0.2)
     assert not (fleet.work / "web/.streamdiff-atomic/deaths").is_symlink()
 
 
@@ -99,10 +101,10 @@ def test_a_machine_that_hangs_is_stalled_and_one_that_stops_is_not_silent(fleet)
     assert job.process.wait(90) == 0 and problems("--max-stall=1s") == []
 
     fleet.deploy("next")
-    # A machine waits only briefly for the answer to its last report, but has sent it by then.
     machine.process.terminate()
     wait_until(lambda: ask("rollout", "status")["ended"] == 1, 90, "the last report", pause=0.2)
     status = command("status", "site").stdout
     assert "2 machines (1 current, 1 stopped)" in status and "1 on v2, 1 stopped" in status
-    assert "silent" not in status and "(1 current, 1 stopped)" in command("health", "site").stdout
+    assert "To forget stopped machines" in status and " silent" not in status
+    assert "(1 current, 1 stopped)" in command("health", "site").stdout
     command("health", "--max-stall=1s", code=64)

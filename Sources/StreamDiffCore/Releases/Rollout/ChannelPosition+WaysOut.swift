@@ -152,7 +152,13 @@ private struct IncidentFleet {
   var remedies: [WayOut] {
     let isHeld = machines.contains { $0.state == .failed && $0.held.report.failure?.stage == .held }
     return (retry.map { [$0] } ?? []) + (isHeld ? [WayOut("To release a hold", .releaseHold)] : [])
-      + (count(.silent) > 0 ? [WayOut("To forget silent machines", .forgetSilent)] : [])
+      + (forgetting.map { [$0] } ?? [])
+  }
+
+  private var forgetting: WayOut? {
+    guard count(.silent) > 0 else { return nil }
+    let haveAllStopped = groups.allSatisfy { $0.counts[.silent] == $0.ended }
+    return WayOut("To forget \(haveAllStopped ? "stopped" : "silent") machines", .forgetSilent)
   }
 
   private var retry: WayOut? {
