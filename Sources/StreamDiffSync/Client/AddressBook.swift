@@ -89,7 +89,12 @@ package final class AddressBook: Sendable {
       // The client has returned to its group while this connection was made.
       if group == nil, state.stay != nil { rpc.handle.abort() }
     }
-    rpc.onNewAddresses { [weak self] in self?.learn($0, from: server, requiring: group) }
+    rpc.onNewAddresses { [weak self, handle = rpc.handle] list in
+      guard let self else { return }
+      learn(list, from: server, requiring: group)
+      // The token may have only one address.
+      if !fallbacks.isEmpty { handle.changeKeepalive(.ofClient(hasAlternative: true)) }
+    }
   }
 
   /// Takes the list that a fenced member gives for its successor, unless the client knows that of a group which still serves.

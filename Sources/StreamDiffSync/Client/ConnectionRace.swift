@@ -1,3 +1,4 @@
+import NIOCore
 import StreamDiffCore
 import StreamDiffTransport
 import Synchronization
@@ -10,7 +11,7 @@ final class ConnectionRace: Sendable {
   /// The head start that each server has over the next.
   private static let stagger = Duration.milliseconds(250)
   /// The head start that the client's own servers have over fallbacks. A distant server must not lose to the nearby rest of the
-  /// group that it has replaced.
+  /// group that it has replaced. A client that has lost its connection waits half as long.
   private static let fallbackDelay = Duration.seconds(2)
   /// How often the other servers are tried again while the preferred one does not answer. One of them may be about to start.
   private static let retryInterval = Duration.seconds(1)
@@ -24,7 +25,8 @@ final class ConnectionRace: Sendable {
 
   /// - Throws: why `preferred` cannot be reached, as soon as that is known.
   func run(
-    _ preferred: ServerAddress, or others: [ServerAddress], fallbacks: [ServerAddress] = []
+    _ preferred: ServerAddress, or others: [ServerAddress], fallbacks: [ServerAddress] = [],
+    isReconnecting: Bool = false
   ) async throws -> (server: ServerAddress, rpc: RPCClient) {
     try await withThrowingTaskGroup(of: (server: ServerAddress, rpc: RPCClient).self) { group in
       defer { group.cancelAll() }
@@ -35,7 +37,8 @@ final class ConnectionRace: Sendable {
           (server, try await self.connection(to: server, retryingAfter: Self.stagger * (position + 1)))
         }
       }
-      let delay = prefersFallback ? Self.stagger : Self.fallbackDelay
+      let headStart = isReconnecting ? Self.fallbackDelay / 2 : Self.fallbackDelay
+      let delay = prefersFallback ? Self.stagger : headStart
       for (position, server) in fallbacks.filter({ $0 != preferred }).enumerated() {
         let start = delay + Self.stagger * (others.count + position)
         group.addTask { (server, try await self.connection(to: server, retryingAfter: start)) }
@@ -72,5 +75,15 @@ final class ConnectionRace: Sendable {
     let result: Result<RPCClient, any Error> = try await dial.waitUnlessCancelled { $0 }
     dials.withLock { if $0[server] === dial { $0[server] = nil } }
     return try result.get()
+  }
+}
+
+extension RPCLimits {
+  /// - Parameter hasAlternative: whether another server could take over. The client then notices sooner that its own has gone.
+  static func ofClient(hasAlternative: Bool) -> RPCLimits {
+    var limits = RPCLimits()
+    limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
+    limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
+    return limits
   }
 }

@@ -350,7 +350,8 @@ final class FailoverConnection: Sendable {
     let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
     let others = lessor == nil ? servers.filter { $0 != server && !avoided.contains($0) } : []
     let winner = try await race.run(
-      lessor ?? server, or: others, fallbacks: fallbacks.filter { $0 == server || !avoided.contains($0) })
+      lessor ?? server, or: others, fallbacks: fallbacks.filter { $0 == server || !avoided.contains($0) },
+      isReconnecting: state.withLock(\.hasFailed))
     return state.update { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
@@ -414,15 +415,13 @@ final class FailoverConnection: Sendable {
     }
   }
 
-  /// - Parameter hasAlternative: whether another server could take over. The client then notices sooner that this one has gone.
+  /// - Parameter hasAlternative: whether another server could take over.
   private static func dial(
     _ server: ServerAddress, with dialer: Dialer, hasAlternative: Bool, awaitsAcceptance: Bool
   ) async throws
     -> RPCClient
   {
-    var limits = RPCLimits()
-    limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
-    limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
+    let limits = RPCLimits.ofClient(hasAlternative: hasAlternative)
     guard hasAlternative else {
       return try await dialer.connect(toOnly: server, limits: limits, awaitsAcceptance: awaitsAcceptance)
     }

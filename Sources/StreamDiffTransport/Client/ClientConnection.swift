@@ -38,6 +38,8 @@ final class ClientConnection: HTTP2Connection {
     for call in calls.values { end(call, refusal.map { .refused($0) } ?? loss) }
     calls = [:]
     streams = [:]
+    // It may hold this connection.
+    onNewAddresses = nil
     onGreeting.take()?()
   }
 

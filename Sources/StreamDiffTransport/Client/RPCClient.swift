@@ -230,6 +230,8 @@ public final class RPCClient: Sendable {
   package struct Handle: Sendable {
     fileprivate let channel: any Channel
     package let abort: @Sendable () -> Void
+    /// Replaces the interval and the timeout of the keepalive.
+    package let changeKeepalive: @Sendable (RPCLimits) -> Void
 
     package var isOpen: Bool { channel.isActive }
   }
@@ -237,6 +239,8 @@ public final class RPCClient: Sendable {
   package var handle: Handle {
     Handle(channel: channel) { [queue, connection] in
       queue.post { connection.value.closeNow("the client moves to another server") }
+    } changeKeepalive: { [queue, connection] limits in
+      queue.post { connection.value.changeKeepalive(to: limits) }
     }
   }
 

@@ -109,6 +109,11 @@ class HTTP2Connection: ChannelInboundHandler {
     rearm()
   }
 
+  func changeKeepalive(to limits: RPCLimits) {
+    keepalive.limits = limits
+    rearm()
+  }
+
   func expectSilence(_ silence: TimeAmount) {
     keepalive.expectedSilence = silence
     rearm()

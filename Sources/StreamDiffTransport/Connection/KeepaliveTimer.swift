@@ -15,7 +15,7 @@ public struct KeepaliveTimer: Sendable {
     case blocked = "the peer sends and does not read"
   }
 
-  private let limits: RPCLimits
+  package var limits: RPCLimits
   /// Whether a connection without calls is pinged as well: servers do, to find dead peers.
   private let pingsWithoutCalls: Bool
   private let opened: NIODeadline
