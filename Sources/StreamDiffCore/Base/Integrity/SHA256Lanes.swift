@@ -83,6 +83,23 @@ package final class SHA256Lanes: Sendable {
     }
   }
 
+  /// Whether the buffers are long enough, and so many that the 16 lanes of AVX-512 are busy nearly all the time.
+  package static func fillWideLanes(_ buffers: [UnsafeRawBufferPointer]) -> Bool {
+    let total = unsafe buffers.reduce(0) { $0 + $1.count }
+    let longest = unsafe buffers.reduce(0) { max($0, $1.count) }
+    return unsafe total >= 24 * longest && total >= 1024 * buffers.count
+  }
+
+  /// The shortest of three times for a batch that fills all lanes. The clock only chooses between methods with equal results.
+  func timeOfSample() -> Duration {
+    let piece = [UInt8](repeating: 1, count: 8 << 10)
+    return unsafe piece.withUnsafeBytes { piece in
+      let buffers = unsafe [UnsafeRawBufferPointer](repeating: piece, count: 32)
+      let times = (0..<3).map { _ in ContinuousClock().measure { _ = unsafe digests(of: buffers) } }
+      return times.min() ?? .zero
+    }
+  }
+
   /// The digest of each buffer, in order. libcrypto hashes those whose length is not in `lengths`.
   /// - Returns: `nil` if the library has failed.
   package func digests(of buffers: [UnsafeRawBufferPointer]) -> [Digest]? {
