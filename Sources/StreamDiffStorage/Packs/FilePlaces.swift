@@ -26,23 +26,24 @@ package final class FilePlaces: Sendable {
 
   package init() {}
 
-  /// - Parameter keys: of digest records.
+  /// - Parameter keyspace: the prefix of its digest records, which precedes each key.
   /// - Returns: for each key its record, or `nil` if the caller has to search for it.
-  func records(at keys: [[UInt8]], in reads: any EngineReads) -> [StoredDigest?] {
+  func records(of keys: [[UInt8]], under keyspace: [UInt8], in reads: any EngineReads) -> [StoredDigest?] {
     state.withLock { state in
-      let found: [StoredDigest?] = keys.map { Self.record(at: $0, in: state) }
+      if !state.prefix.starts(with: keyspace) { state = State(prefix: keyspace) }
+      let known: ArraySlice<UInt8> = state.prefix.dropFirst(keyspace.count)
+      let found: [StoredDigest?] = keys.map { Self.record(at: $0, stem: known, in: state) }
       guard let last = keys.last, last.count > Digest.byteCount else { return found }
-      let prefix: ArraySlice<UInt8> = last.dropLast(Digest.byteCount)
-      let searches: Int = zip(keys, found).count { $1 == nil && $0.starts(with: prefix) }
-      if state.prefix[...] != prefix { state = State(prefix: Array(prefix), next: Array(prefix)) }
+      let stem: ArraySlice<UInt8> = last.dropLast(Digest.byteCount)
+      let searches: Int = zip(keys, found).count { $1 == nil && $0.starts(with: stem) }
+      if known != stem { state = State(prefix: keyspace + stem, next: keyspace + stem) }
       if searches >= Self.minimumSearches { Self.scan(&state, steps: searches * Self.stepsPerSearch, reads) }
       return found
     }
   }
 
-  private static func record(at key: [UInt8], in state: State) -> StoredDigest? {
-    guard !state.records.isEmpty, key.count == state.prefix.count + Digest.byteCount,
-      key.starts(with: state.prefix)
+  private static func record(at key: [UInt8], stem: ArraySlice<UInt8>, in state: State) -> StoredDigest? {
+    guard !state.records.isEmpty, key.count == stem.count + Digest.byteCount, key.starts(with: stem)
     else { return nil }
     let piece: Digest = Digest(copying: key.span.extracting(last: Digest.byteCount).bytes)
     let index: Int = state.records.partitioningIndex { $0.piece >= piece }

@@ -4,8 +4,9 @@ import Synchronization
 /// Reads that take adjacent pieces from a pack at once.
 protocol PieceReads {
   /// Like `EngineReads.read(batch:)`, but also tells for each entry whether a pack held it. Such an entry has matched its CRC32C.
+  /// - Parameter prefix: that of the keyspace's entries, which precedes each key.
   func read(
-    tellingPacked keys: [[UInt8]], using places: FilePlaces?,
+    tellingPacked keys: [[UInt8]], under prefix: [UInt8], using places: FilePlaces?,
     _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
   ) throws
 }
@@ -37,20 +38,29 @@ struct PackedReads: EngineReads, PieceReads {
   }
 
   func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
-    try read(tellingPacked: keys) { entries, _ in try body(entries) }
+    try read(tellingPacked: keys, under: [], using: nil) { entries, _ in try body(entries) }
   }
 
+  /// - Parameter prefix: empty if the keys are complete.
   func read(
-    tellingPacked keys: [[UInt8]], using places: FilePlaces? = nil,
+    tellingPacked keys: [[UInt8]], under prefix: [UInt8], using places: FilePlaces?,
     _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
   ) throws {
-    let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(mayBePacked) }
+    func stored(_ key: [UInt8]) -> [UInt8] { prefix.isEmpty ? key : prefix + key }
+    var complete: [UInt8] = prefix
+    let candidates: [Int] = keys.indices.filter { index in
+      complete.replaceSubrange(prefix.count..., with: keys[index])
+      return complete.withBytes { mayBePacked($0) }
+    }
     guard !candidates.isEmpty else {
-      return try records.read(batch: keys) { try body($0, Array(repeating: false, count: keys.count)) }
+      return try records.read(batch: keys.map(stored)) {
+        try body($0, Array(repeating: false, count: keys.count))
+      }
     }
     let found: [StoredDigest?] = try digestRecords(
-      at: candidates.map { keys[$0].withBytes { StoreKey.moving($0, to: .digests) } }, using: places)
+      of: candidates.map { keys[$0] }, under: prefix, using: places)
     var packed: [(index: Int, place: PackPlace, record: StoredDigest)] = []
+    packed.reserveCapacity(candidates.count)
     for case (let index, let record?) in zip(candidates, found) {
       if let place = record.place { packed.append((index, place, record)) }
     }
@@ -62,19 +72,29 @@ struct PackedReads: EngineReads, PieceReads {
     }
     let isPacked: [Bool] = entries.map { $0 != nil }
     let others: [Int] = keys.indices.filter { !isPacked[$0] }
-    try records.read(batch: others.map { keys[$0] }) { values in
+    try records.read(batch: others.map { stored(keys[$0]) }) { values in
       for (index, value) in zip(others, values) { entries[index] = value }
       try body(entries, isPacked)
     }
   }
 
-  private func digestRecords(at keys: [[UInt8]], using places: FilePlaces?) throws -> [StoredDigest?] {
+  private func digestRecords(of keys: [[UInt8]], under prefix: [UInt8], using places: FilePlaces?) throws
+    -> [StoredDigest?]
+  {
+    var found: [StoredDigest?] = Array(repeating: nil, count: keys.count)
     // Only in a view do places stay valid.
-    var found: [StoredDigest?] =
-      (kind == .view ? places : nil)?.records(at: keys, in: records) ?? keys.map { _ in nil }
+    if kind == .view, let places {
+      let digests: [UInt8] = prefix.withBytes { StoreKey.moving($0, to: .digests) }
+      found = places.records(of: keys, under: digests, in: records)
+    }
     let missing: [Int] = keys.indices.filter { found[$0] == nil }
     guard !missing.isEmpty else { return found }
-    try records.read(batch: missing.map { keys[$0] }) {
+    let searched: [[UInt8]] = missing.map { index in
+      var key: [UInt8] = prefix + keys[index]
+      key[0] = StoreKey.Area.digests.rawValue
+      return key
+    }
+    try records.read(batch: searched) {
       for case (let index, let value?) in zip(missing, $0) { found[index] = StoredDigest(value) }
     }
     return found

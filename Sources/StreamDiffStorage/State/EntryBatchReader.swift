@@ -55,8 +55,8 @@ struct EntryBatchReader {
   ) throws {
     let prefix: [UInt8] = StoreKey.prefix(.entries, keyspace.id)
     while next < keys.count {
-      let stored: [[UInt8]] = keys[next...].prefix(Self.scatteredKeys).map { prefix + $0 }
-      try reads.read(tellingPacked: stored, using: places) {
+      let batch: [[UInt8]] = Array(keys[next...].prefix(Self.scatteredKeys))
+      try reads.read(tellingPacked: batch, under: prefix, using: places) {
         try check($0, except: hashesPacked ? nil : $1, visit)
       }
     }

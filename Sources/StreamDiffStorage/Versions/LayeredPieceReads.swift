@@ -9,7 +9,7 @@ struct LayeredPieceReads: PieceReads {
   let packed: PackedReads
 
   func read(
-    tellingPacked keys: [[UInt8]], using places: FilePlaces?,
+    tellingPacked keys: [[UInt8]], under prefix: [UInt8], using places: FilePlaces?,
     _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
   ) throws {
     var hash = SHA256()
@@ -18,8 +18,7 @@ struct LayeredPieceReads: PieceReads {
     var placed: [StoredDigest] = []
     var copies = CopiedValues()
     for key in keys {
-      let userKey = key.withBytes { layered.split($0).userKey }
-      guard let record = try layered.layers.record(of: userKey) else {
+      guard let record = try layered.layers.record(of: key) else {
         origins.append(.current)
         current.append(key)
         continue
@@ -29,14 +28,14 @@ struct LayeredPieceReads: PieceReads {
         placed.append(piece)
       } else {
         origins.append(.savedInDatabase)
-        let entry = try layered.storedForm(of: record, key: userKey, in: .entries, using: &hash)
+        let entry = try layered.storedForm(of: record, key: key, in: .entries, using: &hash)
         if let entry { entry.withBytes { copies.append($0) } } else { copies.append(nil) }
       }
     }
     let pieces = try packed.load(placed.compactMap(\.place))
     defer { withExtendedLifetime(pieces) {} }
     let loaded = try placed.indices.map { try pieces.entry($0, of: placed[$0]) }
-    try packed.read(tellingPacked: current, using: places) { entries, isPacked in
+    try packed.read(tellingPacked: current, under: prefix, using: places) { entries, isPacked in
       try copies.take { copied in
         var (entries, isPacked, loaded, copied) = (entries[...], isPacked[...], loaded[...], copied[...])
         let merged = origins.map { origin -> (entry: UnsafeRawBufferPointer?, isPacked: Bool) in

@@ -42,6 +42,8 @@ public struct MessageDeframer: Sendable {
   /// - Parameter splitting: whether a message that spans buffers may be split. The memory for its first field, at most
   ///   1 MiB, is then allocated before the field has arrived.
   package mutating func next(splitting: Bool) throws(WireError) -> SplitMessage? {
+    // The reader of the socket can use its buffer again only if no slice of it is left.
+    defer { if chunk.readableBytes == 0 { chunk = ByteBuffer() } }
     while true {
       if prefixCount < MessagePrefix.size {
         guard try readPrefix() else { return nil }

@@ -1,4 +1,7 @@
 extension Digest {
+  /// Buckets of up to this size are sorted by insertion, because sorting a slice allocates.
+  private static let insertedDigests = 16
+
   /// The indices of the digests in ascending order of the digests. Equal ones keep their order.
   ///
   /// Digests are spread evenly, so their first bits nearly sort them. Chosen digests cost no more than an ordinary sort.
@@ -15,7 +18,17 @@ extension Digest {
       order[starts[bucket(index)]] = index
     }
     for (start, end) in zip(starts, starts.dropFirst()) where end - start > 1 {
-      order[start..<end].sort { digests[$0] < digests[$1] }
+      guard end - start <= insertedDigests else {
+        order[start..<end].sort { digests[$0] < digests[$1] }
+        continue
+      }
+      for next in start + 1..<end {
+        var place = next
+        while place > start, digests[order[place]] < digests[order[place - 1]] {
+          order.swapAt(place, place - 1)
+          place -= 1
+        }
+      }
     }
     return order
   }

@@ -51,5 +51,5 @@ package struct RestoreRecord: Hashable, Sendable {
 
 extension Digest {
   /// The first eight bytes, little-endian.
-  package var shortened: UInt64 { bytes.prefix(8).reversed().reduce(0) { $0 << 8 | UInt64($1) } }
+  package var shortened: UInt64 { leadingWord.byteSwapped }
 }

@@ -43,12 +43,15 @@ public struct DirectoryKey: Hashable, Sendable {
   ///   is too long, or one that is reserved; `.tooLarge` for a path that is too long; `.malformed` for another layout.
   public init(decoding key: Span<UInt8>) throws(FileError) { try self.init(decoding: key, after: nil) }
 
-  /// - Parameter previous: a decoded key. If it has the same path, that path is not checked again.
+  /// - Parameter previous: a decoded key. If it has the same path, that path is shared, and not checked again.
   init(decoding key: Span<UInt8>, after previous: DirectoryKey?) throws(FileError) {
     var end = 0
     while end < key.count, key[end] != 0 { end += 1 }
     guard end < key.count else { throw FileError(.malformed, "a key without a record or piece mark") }
-    let path = key.extracting(0..<end).withUnsafeBufferPointer { Array($0) }
+    let path = key.extracting(0..<end).withUnsafeBufferPointer { bytes -> [UInt8] in
+      guard let known = previous?.path, known.elementsEqual(bytes) else { return Array(bytes) }
+      return known
+    }
     if key.count > Self.top.count, path.isEmpty || path != previous?.path { try Self.check(path) }
     self.path = path
     if end + 1 == key.count {

@@ -167,8 +167,7 @@ public enum PieceList {
   }
 
   private static func endsPage(_ digest: Digest) -> Bool {
-    let bytes = digest.bytes
-    return bytes[31] == 0 && bytes[30] & 1 == 0
+    withUnsafeBytes(of: digest) { $0[31] == 0 && $0[30] & 1 == 0 }
   }
 
   public static func encode(_ pieces: ArraySlice<DirectoryRecord.Item>) -> [UInt8] {

@@ -165,8 +165,16 @@ struct DirectoryEntry: Sendable {
     let first = file.order.partitioningIndex {
       isWhole || !KeyOrder.precedes(DirectoryKey.piece(path, file.pieces[Int($0)].digest), lower)
     }
+    guard first < file.order.count else { return }
+    // One key serves all pieces, unless `body` keeps it.
+    var key = DirectoryKey.piece(path, file.pieces[0].digest)
+    let digestStart = key.count - Digest.byteCount
     for index in file.order[first...] {
-      guard body(DigestRecord(file.pieces[Int(index)].item, of: path, using: &hash)) else { return }
+      let piece = file.pieces[Int(index)].item
+      key.withUnsafeMutableBytes {
+        $0.storeBytes(of: piece.digest, toByteOffset: digestStart, as: Digest.self)
+      }
+      guard body(DigestRecord(piece, key: key, using: &hash)) else { return }
     }
   }
 }
@@ -246,7 +254,10 @@ extension DigestRecord {
 
   /// Makes the digest record of a piece of the file at `path`, without the piece's bytes.
   init(_ piece: DirectoryRecord.Item, of path: [UInt8], using hash: inout SHA256) {
-    let key = DirectoryKey.piece(path, piece.digest)
+    self.init(piece, key: DirectoryKey.piece(path, piece.digest), using: &hash)
+  }
+
+  fileprivate init(_ piece: DirectoryRecord.Item, key: [UInt8], using hash: inout SHA256) {
     let digest = EntryDigest.of(
       key: key.span.bytes, valueDigest: piece.digest, valueBytes: piece.length, using: &hash)
     self.init(key: key, digest: digest, valueBytes: piece.length)

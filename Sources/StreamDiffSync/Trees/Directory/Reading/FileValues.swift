@@ -23,9 +23,11 @@ struct FileValues {
     var last: DirectoryEntry?
     var spare: [UInt8]?
     var shift: UInt64 = 0
+    var previous: DirectoryKey?
     var index = 0
     while index < keys.count {
-      let key = try Self.decode(keys[index])
+      let key = try Self.decode(keys[index], after: previous)
+      previous = key
       if let blocks, case .piece(let digest) = key.tail,
         try blocks.takeValue(digest, { try visit(index, $0) })
       {
@@ -73,7 +75,9 @@ struct FileValues {
     }
   }
 
-  private static func decode(_ key: [UInt8]) throws -> DirectoryKey { try DirectoryKey(decoding: key.span) }
+  private static func decode(_ key: [UInt8], after previous: DirectoryKey? = nil) throws -> DirectoryKey {
+    try DirectoryKey(decoding: key.span, after: previous)
+  }
 
   private static func list(_ key: DirectoryKey, of entry: DirectoryEntry) throws -> [UInt8] {
     if case .record = key.tail { return entry.record.encode() }
