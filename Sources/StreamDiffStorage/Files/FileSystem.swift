@@ -93,6 +93,9 @@ public protocol File: AnyObject, Sendable {
   func read(into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64) throws(StorageError) -> Int
   /// Writes all of `bytes`. Durable only after `sync`.
   func write(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint) throws(StorageError)
+  /// Like `write`, for bytes that lie in several parts.
+  func write(gathering parts: [UnsafeRawBufferPointer], at offset: UInt64, _ point: ChangePoint)
+    throws(StorageError)
   /// Reserves the first `bytes` of the file on disk. Parts not written yet read as zeros.
   func allocate(_ bytes: UInt64, _ point: ChangePoint) throws(StorageError)
   /// Makes all earlier writes durable. A failure is final: the earlier writes may be lost.

@@ -80,6 +80,31 @@ final class PosixFile: File {
     }
   }
 
+  func write(gathering parts: [UnsafeRawBufferPointer], at offset: UInt64, _ point: ChangePoint)
+    throws(StorageError)
+  {
+    var rest = parts[...]
+    var position = offset
+    while !rest.isEmpty {
+      let vectors = rest.prefix(Int(UIO_MAXIOV)).map {
+        iovec(iov_base: UnsafeMutableRawPointer(mutating: $0.baseAddress), iov_len: $0.count)
+      }
+      var written = pwritev(descriptor.number, vectors, CInt(vectors.count), off_t(position))
+      if written < 0 && errno == EINTR { continue }
+      guard written >= 0 else {
+        throw StorageError(errno: errno, path: path, offset: position, "write (\(point.rawValue))")
+      }
+      // After a short call, `write` completes the parts, or reports the cause.
+      for part in rest.prefix(vectors.count) {
+        let done = min(written, part.count)
+        try write(UnsafeRawBufferPointer(rebasing: part[done...]), at: position + UInt64(done), point)
+        written -= done
+        position += UInt64(part.count)
+      }
+      rest = rest.dropFirst(vectors.count)
+    }
+  }
+
   func allocate(_ bytes: UInt64, _ point: ChangePoint) throws(StorageError) {
     var code: CInt
     repeat { code = posix_fallocate(descriptor.number, 0, off_t(bytes)) } while code == EINTR
@@ -93,6 +118,17 @@ final class PosixFile: File {
     while fdatasync(descriptor.number) != 0 {
       guard errno == EINTR else { throw StorageError(errno: errno, path: path, "sync (\(point.rawValue))") }
     }
+  }
+}
+
+extension File {
+  /// The default for files in memory joins the parts.
+  public func write(gathering parts: [UnsafeRawBufferPointer], at offset: UInt64, _ point: ChangePoint)
+    throws(StorageError)
+  {
+    var joined: [UInt8] = []
+    for part in parts { joined.append(contentsOf: part) }
+    try joined.withBytes { (bytes) throws(StorageError) in try write(bytes, at: offset, point) }
   }
 }
 

@@ -24,22 +24,17 @@ package final class LogPacks: Sendable {
   /// Writes the pieces of a batch to a pack, and syncs it. Blocks.
   /// - Returns: `nil` if they are too few to repay the sync, or the pack cannot be written. The log then stores the whole entry.
   package func place(_ batch: OperationBatch) -> PlacedPieces? {
-    let operations: EncodedOperations = batch.operations
-    return operations.bytes.withBytes { bytes -> PlacedPieces? in
-      let values: [Range<Int>] = operations.filter { operation in
-        let key: UnsafeRawBufferPointer = UnsafeRawBufferPointer(rebasing: bytes[operation.key])
-        return PackPolicy.packs(key: key.bytes, valueBytes: operation.value.count, in: batch.kind)
-      }.map(\.value)
-      guard mayPlace(bytes: values.reduce(0) { $0 + $1.count }) else { return nil }
-      var buffer: PieceBuffer = PieceBuffer(capacity: bytes.count)
-      let places: [PackPlace] = values.map { buffer.add(UnsafeRawBufferPointer(rebasing: bytes[$0])) }
-      guard let start = append(buffer) else { return nil }
-      let pieces: [PlacedPieces.Piece] = zip(values, places).map { value, place in
-        .init(
-          value: value, offset: start.offset + place.offset, length: place.length, checksum: place.checksum)
-      }
-      return PlacedPieces(pieces, in: start.pack, of: owner, operationBytes: bytes.count)
+    guard batch.kind == .directory else { return nil }
+    let pieces: [PieceTable.Piece] = PackPolicy.packed(in: batch.operations)
+    guard mayPlace(bytes: pieces.reduce(0) { $0 + $1.put.value.count }) else { return nil }
+    let gathered: GatheredPieces = GatheredPieces(pieces, of: batch.operations.bytes)
+    guard let start = gathered.withParts({ append($0) }) else { return nil }
+    let placed: [PlacedPieces.Piece] = zip(pieces, gathered.places).map { piece, place in
+      .init(
+        value: piece.put.value, offset: start.offset + place.offset, length: place.length,
+        checksum: place.checksum)
     }
+    return PlacedPieces(placed, in: start.pack, of: owner, operationBytes: batch.operations.bytes.count)
   }
 
   /// Why pieces have gone to the log instead of a pack since the last call.
@@ -64,8 +59,8 @@ package final class LogPacks: Sendable {
     for pack in unnamed where pack != current { try? files.remove(pack) }
   }
 
-  private func append(_ buffer: PieceBuffer) -> PackWriter.Start? {
-    do { return try writer.append(buffer.bytes) } catch { writeFailure.withLock { $0 = error } }
+  private func append(_ parts: [UnsafeRawBufferPointer]) -> PackWriter.Start? {
+    do { return try writer.append(gathering: parts) } catch { writeFailure.withLock { $0 = error } }
     return nil
   }
 }

@@ -126,10 +126,10 @@ final class PackFiles: Sendable {
   }
 
   /// Writes to a pack, and syncs it.
-  func write(_ bytes: [UInt8], at offset: UInt64, to path: String) throws(StorageError) {
+  func write(_ parts: [UnsafeRawBufferPointer], at offset: UInt64, to path: String) throws(StorageError) {
     // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
     let file: any File = try fileSystem.open(path, .write)
-    try bytes.withBytes { (bytes) throws(StorageError) in try file.write(bytes, at: offset, .packWrite) }
+    try file.write(gathering: parts, at: offset, .packWrite)
     try file.sync(.packData)
   }
 
@@ -145,7 +145,7 @@ final class PackFiles: Sendable {
         try source.read(into: buffer, at: offset)
       }
       guard count == bytes.count else { throw noteDamage(in: pack, "this file is too short: put it back") }
-      try write(bytes, at: offset, to: target)
+      try bytes.withBytes { (bytes) throws(StorageError) in try write([bytes], at: offset, to: target) }
     }
   }
 

@@ -32,13 +32,18 @@ final class PackWriter: Sendable {
 
   /// Makes the bytes and the name of their pack durable. Several appends may run at once.
   func append(_ bytes: [UInt8]) throws(StorageError) -> Start {
+    try bytes.withBytes { (bytes) throws(StorageError) in try append(gathering: [bytes]) }
+  }
+
+  func append(gathering parts: [UnsafeRawBufferPointer]) throws(StorageError) -> Start {
+    let count: Int = parts.reduce(0) { $0 + $1.count }
     let space: DiskSpace = try files.fileSystem.space(at: files.directory)
-    guard space.total == 0 || space.available >= reserve + UInt64(bytes.count) else {
+    guard space.total == 0 || space.available >= reserve + UInt64(count) else {
       throw StorageError(.noSpace, path: files.directory, "the remaining disk space is reserved for the log")
     }
-    let start: Start = try claim(bytes.count)
+    let start: Start = try claim(count)
     do throws(StorageError) {
-      try files.write(bytes, at: UInt64(start.offset), to: files.path(of: start.pack))
+      try files.write(parts, at: UInt64(start.offset), to: files.path(of: start.pack))
     } catch {
       next.withLock { if $0?.pack == start.pack { $0 = nil } }
       throw error

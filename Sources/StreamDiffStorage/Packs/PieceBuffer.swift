@@ -59,7 +59,7 @@ struct PieceBuffer {
 
   /// Whether a sample has as many different bytes as compressed or encrypted data. 256 random bytes have about 162, and text has
   /// fewer than 100.
-  private static func looksRandom(_ value: UnsafeRawBufferPointer) -> Bool {
+  static func looksRandom(_ value: UnsafeRawBufferPointer) -> Bool {
     let (runs, runBytes): (Int, Int) = (16, 16)
     guard value.count >= runs * runBytes else { return false }
     return withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 256) { seen in

@@ -21,7 +21,11 @@ enum Samples {
   }
 
   static let operationRuns: [[UInt8]] =
-    operations.map { encoded([$0]).bytes } + [[], encoded(operations).bytes]
+    operations.map { encoded([$0]).bytes } + [[], encoded(operations).bytes, encoded(withPieces).bytes]
+
+  private static let withPieces: [Operation] = operations.flatMap { operation -> [Operation] in
+    [Operation(key: [97, 0, 2] + digest.bytes, change: operation.change), operation]
+  }
 
   static let commandValues: [Command] = [
     .noop, .createKeyspace(.default, .plain), .createKeyspace(photos, .directory), .seal(photos),

@@ -34,6 +34,19 @@ struct FileSystemTests {
     withExtendedLifetime(held) {}
   }
 
+  @Test("a gathered write may have empty parts, and more parts than one system call takes")
+  func gatheredWrite() throws {
+    let path = directory.path + "/gathered"
+    let source = (0..<9000).map { UInt8($0 % 251) }
+    let ranges = (0..<2500).reversed().map { 3 * $0..<3 * $0 + $0 % 7 }
+    let file = try files.open(path, .replace(.packCreate))
+    try source.withUnsafeBytes { bytes in
+      try file.write(gathering: ranges.map { UnsafeRawBufferPointer(rebasing: bytes[$0]) }, at: 2, .packWrite)
+    }
+    let expected: [UInt8] = [0, 0] + ranges.flatMap { source[$0] }
+    #expect(try files.readFile(path, limit: 1 << 20) == expected)
+  }
+
   @Test("a small file is replaced completely, and read within its limit")
   func replaceFile() throws {
     let path = directory.path + "/format"

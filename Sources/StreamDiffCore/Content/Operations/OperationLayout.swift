@@ -62,6 +62,15 @@ public struct OperationLayout: Hashable, Sendable {
     end = value.upperBound
   }
 
+  init(_ other: OperationLayout, shiftedBy offset: Int) {
+    kind = other.kind
+    key = other.key.lowerBound + offset..<other.key.upperBound + offset
+    expectation = other.expectation
+    deadline = other.deadline
+    value = other.value.lowerBound + offset..<other.value.upperBound + offset
+    end = other.end + offset
+  }
+
   @inline(__always)
   private static func length(
     _ bytes: Span<UInt8>, at position: Int, of what: StaticString
@@ -83,6 +92,8 @@ public struct EncodedOperations: Hashable, Sendable {
   /// Whether this process has found that the value of each put has the `statedDigest` of its key, if there is one. Later stages
   /// then do not hash those values again. It is neither encoded nor compared, so other members and a replay hash for themselves.
   package var hasVerifiedPieces: Bool = false
+  /// Set by `listPieces`. It stays within this process too.
+  var table: PieceTable?
 
   public static let none = EncodedOperations(checked: [], count: 0)
 
@@ -123,6 +134,7 @@ public struct EncodedOperations: Hashable, Sendable {
       checked: bytes, count: parts.reduce(0) { $0 + $1.count },
       hasDeadlines: parts.contains(where: \.hasDeadlines))
     hasVerifiedPieces = parts.allSatisfy(\.hasVerifiedPieces)
+    table = PieceTable(joining: parts)
   }
 
   /// Skips the check: the caller has parsed and counted the operations.
@@ -152,13 +164,23 @@ public struct EncodedOperations: Hashable, Sendable {
 extension EncodedOperations: Sequence {
   public struct Iterator: IteratorProtocol {
     fileprivate let bytes: [UInt8]
+    private let pieces: [PieceTable.Piece]
     private var position = 0
+    private var nextPiece = 0
 
-    fileprivate init(bytes: [UInt8]) { self.bytes = bytes }
+    fileprivate init(_ operations: EncodedOperations) {
+      bytes = operations.bytes
+      pieces = operations.table?.pieces ?? []
+    }
 
     @inline(__always)
     public mutating func next() -> OperationLayout? {
       guard position < bytes.count else { return nil }
+      if nextPiece < pieces.count, pieces[nextPiece].start == position {
+        let put = pieces[nextPiece].put
+        (position, nextPiece) = (put.end, nextPiece + 1)
+        return put
+      }
       guard let operation = try? OperationLayout(parsing: bytes.span, at: position) else {
         preconditionFailure("checked operations are damaged at byte \(position) of \(bytes.count)")
       }
@@ -167,7 +189,7 @@ extension EncodedOperations: Sequence {
     }
   }
 
-  public func makeIterator() -> Iterator { Iterator(bytes: bytes) }
+  public func makeIterator() -> Iterator { Iterator(self) }
 }
 
 extension Operation {

@@ -13,6 +13,7 @@ package struct PutDigests {
     guard operations.count > 1, bytes.count >= operations.count * Self.minimumAverageBytes else { return }
     unsafe bytes.bytes.withUnsafeBytes { bytes in
       var batch = EntryDigestBatch()
+      ends.reserveCapacity(operations.count)
       for operation in operations.dropFirst(skipped) where operation.kind == .put {
         let key = unsafe UnsafeRawBufferPointer(rebasing: bytes[operation.key])
         if let digest = Self.verifiedDigest(of: operation, in: operations) {

@@ -18,14 +18,8 @@ package enum BatchFill {
     }
 
     package init(of operations: EncodedOperations, at time: Duration) {
-      let bytes = operations.bytes.span
-      var packedBytes = 0
-      for operation in operations {
-        let key = unsafe bytes.extracting(operation.key).bytes
-        guard PackPolicy.packs(key: key, valueBytes: operation.value.count, in: .directory) else { continue }
-        packedBytes += operation.value.count
-      }
-      self.init(at: time, bytes: bytes.count, packedBytes: packedBytes)
+      let packedBytes = PackPolicy.packed(in: operations).reduce(0) { $0 + $1.put.value.count }
+      self.init(at: time, bytes: operations.bytes.count, packedBytes: packedBytes)
     }
   }
 

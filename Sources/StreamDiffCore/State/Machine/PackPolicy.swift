@@ -32,6 +32,13 @@ package struct PackPolicy: Hashable, Sendable {
     kind == .directory && valueBytes >= minimumValueBytes && isPiece(key)
   }
 
+  /// The pieces that a pack takes from the operations on a directory.
+  package static func packed(in operations: EncodedOperations) -> [PieceTable.Piece] {
+    let pieces: [PieceTable.Piece] = operations.pieces
+    func isPacked(_ piece: PieceTable.Piece) -> Bool { piece.put.value.count >= minimumValueBytes }
+    return pieces.allSatisfy(isPacked) ? pieces : pieces.filter(isPacked)
+  }
+
   /// The bytes of one batch that repay the sync of a pack, and the padding before the next append.
   package static func minimumAppend(packBytes: UInt64) -> Int { Int(min(128 << 10, packBytes / 4)) }
 

@@ -26,14 +26,14 @@ package enum DirectoryPuts {
         let key: DirectoryKey = try decode(put, in: operations.bytes, after: previous)
         previous = key
         switch key.tail {
-        case .record: break
-        case .piece where operations.hasVerifiedPieces: break
-        case .page(let digest), .piece(let digest): contents.append((put, digest))
+        case .record, .piece: break
+        case .page(let digest): contents.append((put, digest))
         }
       } catch {
         throw refusal(of: put, error.detail)
       }
     }
+    if !operations.hasVerifiedPieces { contents += operations.pieces.lazy.map { ($0.put, $0.digest) } }
     let ranges: [Range<Int>] = contents.map { $0.put.value }
     let bytes = operations.bytes.span
     let digests: [Digest] = SHA256.digests(of: bytes.bytes, in: ranges)

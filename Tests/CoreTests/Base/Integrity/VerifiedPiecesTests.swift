@@ -29,6 +29,29 @@ import Testing
     }
   }
 
+  @Test("a table lists the puts of pieces, alone and in joined operations", arguments: 0..<8)
+  func table(seed: Int) throws {
+    var random = SplitMix64(seed: UInt64(seed))
+    let all = (0..<60).map { _ -> StreamDiffCore.Operation in
+      let count = Int.random(in: 0...300, using: &random)
+      let value = [UInt8](repeating: .random(in: 0...255, using: &random), count: count)
+      let key = Self.keys[.random(in: Self.keys.indices, using: &random)]
+      return .init(key: key, change: count % 5 == 0 ? .delete : .put(value: value))
+    }
+    let cut = Int.random(in: 0...all.count, using: &random)
+    var parts = try [EncodedOperations(Array(all[..<cut])), EncodedOperations(Array(all[cut...]))]
+    parts[0].listPieces()
+    if seed % 2 == 0 { parts[1].listPieces() }
+    let joined = EncodedOperations(joining: parts)
+    #expect(joined.operations == all)
+    let puts = all.filter { $0.key == Self.keys[0] && $0.change != .delete }
+    #expect(joined.pieces.map { StreamDiffCore.Operation($0.put, in: joined.bytes.span) } == puts)
+    for piece in joined.pieces {
+      #expect(piece.digest == SHA256.digest(Self.stated))
+      #expect(piece.checksum == CRC32C(Array(joined.bytes[piece.put.value])))
+    }
+  }
+
   @Test("the mark survives splitting and joining, but not the log") func mark() throws {
     let verified = try operations(isVerified: true)
     let unverified = try operations(isVerified: false)

@@ -9,6 +9,8 @@ struct DirectoryRun: Sendable {
     let range: Range<Int>
     /// False for a piece or page that does not have the digest in its key.
     let isIntact: Bool
+    /// The CRC32C of a piece; `nil` for a record or a page.
+    var checksum: CRC32C?
 
     func bytes(in operations: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
       UnsafeRawBufferPointer(rebasing: operations[range])
@@ -26,14 +28,17 @@ struct DirectoryRun: Sendable {
   let operations: EncodedOperations
   private(set) var steps: [Step] = []
 
-  /// - Parameter hashesPieces: false if their keys are known to be right.
   /// - Throws: what `DirectoryKey.init(decoding:)` throws.
-  init(_ operations: EncodedOperations, hashesPieces: Bool = true) throws(FileError) {
+  init(_ received: EncodedOperations) throws(FileError) {
+    var operations = received
+    operations.listPieces()
     self.operations = operations
+    let hashesPieces = !operations.hasVerifiedPieces
     let bytes = operations.bytes.span
     var decoded: [(key: DirectoryKey, value: Range<Int>?)] = []
     decoded.reserveCapacity(operations.count)
     var hashed: [Range<Int>] = []
+    hashed.reserveCapacity(operations.count)
     for operation in operations {
       let key = try DirectoryKey(decoding: bytes.extracting(operation.key), after: decoded.last?.key)
       decoded.append((key, operation.kind == .put ? operation.value : nil))
@@ -41,13 +46,18 @@ struct DirectoryRun: Sendable {
       if operation.kind == .put, key.tail != .record { hashed.append(operation.value) }
     }
     var digests = SHA256.digests(of: bytes.bytes, in: hashed).makeIterator()
-    let values = decoded.compactMap { key, value -> Value? in
-      guard let value else { return nil }
-      return switch key.tail {
-      case .record: Value(tail: key.tail, range: value, isIntact: true)
-      case .piece where !hashesPieces: Value(tail: key.tail, range: value, isIntact: true)
-      case .page(let digest), .piece(let digest):
-        Value(tail: key.tail, range: value, isIntact: digests.next() == digest)
+    var pieces = operations.pieces.makeIterator()
+    var values: [Value] = []
+    values.reserveCapacity(decoded.count)
+    for case (let key, let range?) in decoded {
+      switch key.tail {
+      case .record: values.append(Value(tail: key.tail, range: range, isIntact: true))
+      case .page(let digest):
+        values.append(Value(tail: key.tail, range: range, isIntact: digests.next() == digest))
+      case .piece(let digest):
+        let isIntact = !hashesPieces || digests.next() == digest
+        values.append(
+          Value(tail: key.tail, range: range, isIntact: isIntact, checksum: pieces.next()?.checksum))
       }
     }
     var next = 0

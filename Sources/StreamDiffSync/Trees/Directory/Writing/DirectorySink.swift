@@ -221,7 +221,7 @@ public final class DirectorySink: SyncSink {
   public func apply(
     _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
   ) async throws {
-    let decoded = try DirectoryRun(run.operations, hashesPieces: !run.operations.hasVerifiedPieces)
+    let decoded = try DirectoryRun(run.operations)
     try await writes.submit(bytes: run.operations.bytes.count) {
       try self.withWriter { try $0.apply(decoded) }
     } done: {

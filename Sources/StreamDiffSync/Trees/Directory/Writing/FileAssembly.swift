@@ -156,7 +156,7 @@ final class FileAssembly {
     stage = .listing(items: [], received: [:])  // so that `layout` is changed in place
     defer { stage = .writing(layout) }
     var unlisted: DirectoryRun.Values = []
-    var places: [(index: Int, bytes: UnsafeRawBufferPointer)] = []
+    var places: [Place] = []
     places.reserveCapacity(values.count)
     var seen: Set<Int> = []
     for value in values {
@@ -171,14 +171,14 @@ final class FileAssembly {
       }
       // A peer that repeats a piece with many offsets must not multiply the memory.
       if indices.count > 1, !seen.insert(first).inserted { continue }
-      for index in indices { places.append((index, value.bytes(in: bytes))) }
+      for index in indices { places.append((index, value.bytes(in: bytes), value.checksum)) }
     }
     places.sort { $0.index < $1.index }
     try write(places, of: layout, to: file)
     meter.written.add(places.reduce(0) { $0 + $1.bytes.count })
-    for (index, bytes) in places {
+    for (index, bytes, checksum) in places {
       if !layout.pieces[index].isWritten { fingerprint?.add(bytes.bytes, at: layout.pieces[index].offset) }
-      checksums[index] = CRC32C(bytes.bytes)
+      checksums[index] = checksum
       (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
     }
     let end = layout.countLeadingBytes() / Self.writeBehindBytes * Self.writeBehindBytes
@@ -189,14 +189,14 @@ final class FileAssembly {
     return unlisted
   }
 
+  private typealias Place = (index: Int, bytes: UnsafeRawBufferPointer, checksum: CRC32C?)
+
   /// - Parameter places: sorted by the index of the piece.
-  private func write(
-    _ places: [(index: Int, bytes: UnsafeRawBufferPointer)], of layout: Layout, to file: OpenFile
-  ) throws(FileError) {
+  private func write(_ places: [Place], of layout: Layout, to file: OpenFile) throws(FileError) {
     var parts: [UnsafeRawBufferPointer] = []
     parts.reserveCapacity(places.count)
     var (start, end) = (UInt64(0), UInt64(0))
-    for (index, bytes) in places where try !leaveHole(for: bytes, in: file) {
+    for (index, bytes, _) in places where try !leaveHole(for: bytes, in: file) {
       let offset = layout.pieces[index].offset
       if offset != end {
         try file.write(gathering: parts, at: start, path: tree.display(path))
