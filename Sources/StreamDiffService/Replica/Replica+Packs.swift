@@ -8,6 +8,16 @@ extension Replica {
   /// A disk is faster with several syncs in flight.
   private static let packWriters: ReadPool = ReadPool(threads: 4, queued: 0)
 
+  /// Starts a task that makes a batch of this size, and places it. It begins on the thread that writes the pack.
+  func startPlacing(bytes: Int, _ makeBatch: @escaping @Sendable () -> OperationBatch)
+    -> Task<(OperationBatch, PlacedPieces?), Never>
+  {
+    Task(executorPreference: parts.mayPlace(bytes: bytes) ? Self.packWriters : nil) {
+      let batch: OperationBatch = makeBatch()
+      return (batch, await self.place(batch))
+    }
+  }
+
   /// - Returns: what `submit` takes with the batch; `nil` if the log has to store all of it.
   func place(_ batch: OperationBatch) async -> PlacedPieces? {
     guard parts.mayPlace(bytes: batch.operations.bytes.count) else { return nil }

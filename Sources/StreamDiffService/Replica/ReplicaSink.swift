@@ -143,6 +143,7 @@ public final class ReplicaSink: SyncSink {
   public func apply(_ run: OperationRun, done: @escaping Done) async throws {
     var run = run
     if kind == .directory {
+      run.operations.listPieces()
       try DirectoryPuts.check(run.operations, in: keyspace)
       run.operations.hasVerifiedPieces = true
     }
@@ -155,7 +156,7 @@ public final class ReplicaSink: SyncSink {
       state.acceptedBytes += run.operations.bytes.count
     }
     // The session goes on receiving while a pack is synced.
-    if placesPieces { Task { await proposeWaiting() } } else { await proposeWaiting() }
+    if placesPieces { placeWaiting() } else { await proposeWaiting() }
     // The receiver's credit may let its sender have more on the way.
     await state.wait { [self] in $0.acceptedBytes <= commandLimit($0) * Self.commandBytes ? () : nil }
   }
@@ -268,17 +269,27 @@ public final class ReplicaSink: SyncSink {
     }
   }
 
+  /// Starts to write the pieces of waiting runs, and a task that proposes them unless one is at work.
+  private func placeWaiting() {
+    let needsProposer = state.withLock { state in
+      startPlacing(&state)
+      return !state.isProposing && !state.gathered.isEmpty
+    }
+    if needsProposer { Task { await proposeWaiting() } }
+  }
+
   /// Starts to write the pieces of all commands that may be in flight.
+  private func startPlacing(_ state: inout State) {
+    while let runs = gather(&state) {
+      let placing = replica.startPlacing(bytes: runs.reduce(0) { $0 + $1.bytes }) { self.batch(of: runs) }
+      state.gathered.append(Gathered(runs: runs, placing: placing))
+    }
+  }
+
   /// - Returns: the first command, unless another caller is proposing.
   private func nextCommand() -> Gathered? {
     state.withLock { state in
-      while placesPieces, let runs = gather(&state) {
-        let placing: Task<(OperationBatch, PlacedPieces?), Never> = Task {
-          let batch: OperationBatch = batch(of: runs)
-          return (batch, await replica.place(batch))
-        }
-        state.gathered.append(Gathered(runs: runs, placing: placing))
-      }
+      if placesPieces { startPlacing(&state) }
       guard !state.isProposing,
         let next = state.gathered.popFirst() ?? gather(&state).map({ Gathered(runs: $0) })
       else { return nil }
@@ -349,7 +360,8 @@ public final class ReplicaSink: SyncSink {
       }
     case .failure(let error): settle(runs, bytes: bytes, .failure(error))
     }
-    let isMore = state.withLock { !$0.waiting.isEmpty && (placesPieces || !$0.isProposing) }
+    guard !placesPieces else { return placeWaiting() }
+    let isMore = state.withLock { !$0.waiting.isEmpty && !$0.isProposing }
     if isMore { Task { await proposeWaiting() } }
   }
 

@@ -47,6 +47,13 @@ struct SendPlanner: Sendable {
   func run(
     _ work: AsyncStream<SendWork>, entries: @Sendable () -> Int, decided: @Sendable (Progress) -> Void
   ) async throws {
+    // Each batch is read on the pool. Staying there saves two changes of thread for each.
+    try await withTaskExecutorPreference(pool) { try await plan(work, entries: entries, decided: decided) }
+  }
+
+  private func plan(
+    _ work: AsyncStream<SendWork>, entries: @Sendable () -> Int, decided: @Sendable (Progress) -> Void
+  ) async throws {
     var open: Round?
     var isOutlineDue = options.pullRequest?.wantsOutline == true
     for await item in work {

@@ -16,6 +16,20 @@ package enum FileThreads {
     try await body()
   }
 
+  /// Runs the tasks that prefer it on these threads. Such a task may block, and needs no change of thread for that.
+  static let executor: any TaskExecutor = FileExecutor()
+
+  private final class FileExecutor: TaskExecutor {
+    func enqueue(_ job: consuming ExecutorJob) {
+      let job = UnownedJob(job)
+      FileThreads.running.add(1, ordering: .relaxed)
+      NIOThreadPool.singleton.submit { _ in
+        job.runSynchronously(on: self.asUnownedTaskExecutor())
+        FileThreads.running.subtract(1, ordering: .relaxed)
+      }
+    }
+  }
+
   /// Runs `body`, which may block, and returns or throws what it does.
   package static func run<Value: Sendable, Failure: Error>(
     _ body: @escaping @Sendable () throws(Failure) -> Value

@@ -24,6 +24,9 @@ public final class ReadPool: Sendable {
   private let isBackground: Bool
   private let state = Mutex(State())
   private let running = Atomic<Int>(0)
+  /// Turns and tasks that wait for a thread.
+  private let waiting = Atomic<Int>(0)
+  private let isStopped = Atomic<Bool>(false)
 
   /// Whether long jobs run or wait for a thread.
   var isBusy: Bool { running.load(ordering: .relaxed) > 0 }
@@ -52,22 +55,40 @@ public final class ReadPool: Sendable {
     return isQueued
   }
 
-  /// Runs a longer job of a session, which has at most a few at a time.
+  /// Runs a longer job of a session, which has at most a few at a time. A task that prefers this pool runs the job itself,
+  /// without a change of thread, unless others are waiting.
   public func run<T: Sendable>(_ body: @escaping @Sendable () throws -> T) async throws -> T {
-    running.add(1, ordering: .relaxed)
+    let others = running.add(1, ordering: .relaxed).oldValue
     defer { running.subtract(1, ordering: .relaxed) }
-    return try await pool.runIfActive { [isBackground] in
-      if isBackground { streamdiff_yield_to_others() }
-      return try body()
+    let prefersPool = withUnsafeCurrentTask { $0?.unownedTaskExecutor == asUnownedTaskExecutor() }
+    guard prefersPool, !isStopped.load(ordering: .sequentiallyConsistent) else {
+      return try await pool.runIfActive { [isBackground] in
+        if isBackground { streamdiff_yield_to_others() }
+        return try body()
+      }
     }
+    if others >= threads || waiting.load(ordering: .relaxed) > 0 { await Task.yield() }
+    if Task.isCancelled || isStopped.load(ordering: .sequentiallyConsistent) { throw CancellationError() }
+    return try body()
   }
 
   /// Blocks until running jobs have ended.
-  public func stop() { try? pool.syncShutdownGracefully() }
+  public func stop() {
+    isStopped.store(true, ordering: .sequentiallyConsistent)
+    try? pool.syncShutdownGracefully()
+  }
+
+  private func start(_ body: @escaping @Sendable (NIOThreadPool.WorkItemState) -> Void) {
+    waiting.add(1, ordering: .relaxed)
+    pool.submit { state in
+      self.waiting.subtract(1, ordering: .relaxed)
+      body(state)
+    }
+  }
 
   private func schedule() {
     // A stopped pool still calls this for a cancelled turn, so that every waiting job runs.
-    pool.submit { _ in self.runTurn() }
+    start { _ in self.runTurn() }
   }
 
   private func runTurn() {
@@ -87,9 +108,10 @@ public final class ReadPool: Sendable {
 extension ReadPool: TaskExecutor {
   public func enqueue(_ job: consuming ExecutorJob) {
     let job = UnownedJob(job)
-    pool.submit { state in
-      // A stopped pool calls this on the thread of whoever resumes the task.
-      if self.isBackground, state == .active { streamdiff_yield_to_others() }
+    start { state in
+      // A stopped pool calls this on the thread of whoever resumes the task, which may hold a lock that the task takes.
+      guard state == .active else { return globalConcurrentExecutor.enqueue(job) }
+      if self.isBackground { streamdiff_yield_to_others() }
       job.runSynchronously(on: self.asUnownedTaskExecutor())
     }
   }

@@ -15,6 +15,11 @@ struct BlockScan: Sendable {
 
   func run() async throws {
     defer { blocks.close() }
+    try await withTaskExecutorPreference(FileThreads.executor) { try await scan() }
+  }
+
+  /// Blocks, as do its child tasks.
+  private func scan() async throws {
     try await withThrowingDiscardingTaskGroup { group in
       var index: Int = 0
       var large: LargeFile?
@@ -22,19 +27,19 @@ struct BlockScan: Sendable {
         let first: Int = index
         guard found[first].bytes > PieceHasher.capacity else {
           let entries: Range<Int> = batch(from: first)
-          group.addTask { blocks.put(await FileThreads.run { read(entries, into: buffer) }, number: number) }
+          group.addTask { blocks.put(read(entries, into: buffer), number: number) }
           index = entries.upperBound
           continue
         }
         // Each cut depends on the one before, so only the hashing of a large file is concurrent.
         let file: LargeFile = large ?? LargeFile(found[first])
-        guard let section: Section = await FileThreads.run({ cut(file, into: buffer) }) else {
+        guard let section: Section = cut(file, into: buffer) else {
           return blocks.put(nil, number: number)
         }
-        group.addTask {
-          blocks.put(await FileThreads.run { hash(section, of: file, index: first) }, number: number)
-        }
+        group.addTask { blocks.put(hash(section, of: file, index: first), number: number) }
         (index, large) = section.block.isEnd ? (first + 1, nil) : (first, file)
+        // Lets this thread hash the bytes that are in its cache, and other work on files have its turn.
+        await Task.yield()
       }
     }
   }
