@@ -55,6 +55,21 @@ COMPOSED = {
             "Upgrade it to the former release first, and then to this one.",
         )
     ],
+    "It was forced from a member": [
+        Alarm(
+            "critical",
+            "node … is fenced: group … is superseded by …, which lacks … of this member's log entries",
+            "It was forced from a member that had been removed. Empty its data directory, and add it again.",
+        )
+    ],
+    r"\(rejoin) \(undo)": [
+        Alarm(
+            "critical",
+            "node … is fenced: group … is superseded by …, which lacks … of this member's log entries",
+            "Start it with an empty data directory, and add it to that group. If this site's data is the one to keep, "
+            "restart one fenced member with `--force-new-group` and that group's id instead.",
+        )
+    ],
     "serverTooOld": [
         Alarm("unknown", "the server needs StreamDiff … or later: upgrade it", "Its health is unknown until then.")
     ],

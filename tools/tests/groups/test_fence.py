@@ -1,5 +1,6 @@
 """A forced group stops its former one on contact, and a mistake can be undone."""
 
+import json
 import re
 import shutil
 
@@ -55,7 +56,7 @@ def test_a_site_that_returns_is_fenced_and_can_take_over_again(group):
     east = group_of(west)
     force(west, east)
     assert "stops the former group on contact" in west.log_text()
-    successor = run_json("status", "--wait", server=west)["group"]
+    successor = json.loads(eventually("scan", "--json", server=west).stdout)["group_id"]
 
     first.start()
     second.start()

@@ -166,7 +166,7 @@ def test_a_machine_ignores_a_removed_first_host_that_was_forced(first, tmp_path)
         wait_until(lambda: "forced from a member that had been removed" in first.log_text(), 60, "the fence")
         publish(first, "three")
         machine.wait_for("three")
-        assert machine.stderr.read_text().count("staying with the group") == 1
+        assert "staying with the group" not in machine.stderr.read_text(), "it has used the forced host"
         publish(first, "four")
         machine.wait_for("four")
 
