@@ -121,8 +121,11 @@ final class TLSPeerMonitor: ChannelInboundHandler {
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     guard let onEvent, caller != nil else { return }
     if !exchange(&hasData, with: true) { onEvent(.confirmed) }
-    // The TLS handler reuses one large buffer. A queued message that was a slice of it would keep all of it alive.
-    context.fireChannelRead(wrapInboundOut(ByteBuffer(bytes: unwrapInboundIn(data).readableBytesView)))
+    // The TLS handler reuses one large buffer. A queued message that was a slice of it would keep all of it alive, so a few
+    // bytes are copied.
+    let bytes = unwrapInboundIn(data)
+    guard bytes.readableBytes < bytes.storageCapacity / 4 else { return context.fireChannelRead(data) }
+    context.fireChannelRead(wrapInboundOut(ByteBuffer(bytes: bytes.readableBytesView)))
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
