@@ -74,6 +74,23 @@ extension EntryPoints {
     let again = try EncodedOperations(operations)
     try require(again.operations == operations, "operations change when they are encoded")
     try require(again.bytes.count <= input.count, "encoding grew from \(input.count) to \(again.bytes.count)")
+    try checkPieceTable(of: encoded)
+  }
+
+  private static func checkPieceTable(of encoded: EncodedOperations) throws {
+    var listed = encoded
+    listed.listPieces()
+    try require(Array(listed) == Array(encoded), "operations change with their table")
+    let joined = EncodedOperations(joining: [listed, listed])
+    let parsed = try EncodedOperations(joined.bytes)
+    try require(Array(joined) == Array(parsed), "joined operations differ from their bytes")
+    try require(joined.pieces == parsed.pieces, "a joined table differs from its bytes")
+    for piece in listed.pieces {
+      let put = Operation(piece.put, in: encoded.bytes.span)
+      try require(put.key.suffix(34) == [0, 2] + piece.digest.bytes, "a piece has another key")
+      try require(
+        piece.checksum == CRC32C(Array(encoded.bytes[piece.put.value])), "a piece has another checksum")
+    }
   }
 
   // MARK: Commands

@@ -88,6 +88,14 @@ import Testing
     }
   }
 
+  @Test("a bulk transfer keeps its digests when the methods have been timed") func timing() throws {
+    let memory = try GuardedBytes(seed: 4)
+    let pieces = (0..<100).map { UnsafeRawBufferPointer(rebasing: memory.bytes[$0..<8000 + 50 * $0]) }
+    let expected = pieces.map { SHA256.digest($0.bytes) }
+    for _ in 0..<24 { #expect(SHA256.digests(of: pieces) == expected) }
+    #expect(SHA256Lanes.fillWideLanes(pieces) && !SHA256Lanes.fillWideLanes(Array(pieces.prefix(16))))
+  }
+
   @Test("lanes are used only if several of them are busy", arguments: kinds)
   func choice(kind: SHA256Lanes.Kind) throws {
     let (lanes, memory) = (try SHA256Lanes(kind), try GuardedBytes(seed: 3))
