@@ -16,6 +16,7 @@ the other rates, a tenth of `files` and `weights`, and the rows of `tools/bench 
   one       one machine; the targets are for its medians at 200 Mbit/s
   uplink    the client uploads at 20 Mbit/s
   ten       ten machines share the link
+  unknown   the server has restarted, so nobody knows the link's rate when the update begins
 
 --jobs selects the tables. `updates` is the one above. `new-machines` has first copies for one and ten machines, beside
 `rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a
@@ -163,9 +164,15 @@ GROWTH = 11
 class Setting(NamedTuple):
     machines: int = 1
     link_flags: tuple[str, ...] = ()
+    restarts_server: bool = False
 
 
-SETTINGS = {"one": Setting(), "uplink": Setting(link_flags=("--up", "rate=20mbit")), "ten": Setting(machines=10)}
+SETTINGS = {
+    "one": Setting(),
+    "uplink": Setting(link_flags=("--up", "rate=20mbit")),
+    "ten": Setting(machines=10),
+    "unknown": Setting(restarts_server=True),
+}
 
 
 class Case(NamedTuple):
@@ -221,13 +228,15 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace, repeat:
     if options.cpu_ratios:
         modes = sorted({each.mode for each in ROWS[case.row].cpu_targets})
     runs = {}
-    machines, link_flags = SETTINGS[case.setting]
+    machines, link_flags, restarts_server = SETTINGS[case.setting]
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms", *link_flags) as lab:
         for turn, mode in enumerate(modes, repeat):
             for run, binary in in_turns(zip((mode, former(mode)), builds(options), strict=False), turn):
                 is_former = run != mode
                 with workspace() as work, Pipeline(work, versions, lab, machines, binary) as pipeline:
                     pipeline.start()
+                    if restarts_server:
+                        pipeline.restart_server()
                     runs[run] = pipeline.update(mode, None if is_former else profile(mode))
                     if mode == modes[-1] and not (options.no_rollback or case.is_tenth):
                         rollback = former("rollback") if is_former else "rollback"

@@ -135,12 +135,22 @@ class Pipeline(contextlib.ExitStack):
         setup, address = self.work / "setup", f"{self.lab.right.address}:{PORT}"
         self.on_server = self.lab.right.command("env", f"STREAMDIFF_SETUP={setup}")
         self.run(self.on_server, "init", address, "--setup", setup)
-        serving = ("serve", "--data-dir", setup / "data", "--listen", f"0.0.0.0:{PORT}")
+        self.start_server()
+        self.tokens = {"client": self.invite("--publish"), "follower": self.invite()}
+
+    def start_server(self) -> None:
+        serving = ("serve", "--data-dir", self.work / "setup/data", "--listen", f"0.0.0.0:{PORT}")
         self.server = self.enter_context(
             BackgroundCommand(self.work, *serving, prefix=self.on_server, binary=self.binary)
         )
         self.server.wait_until(lambda: "ready" in self.server.stdout.read_text(), "the server's start")
-        self.tokens = {"client": self.invite("--publish"), "follower": self.invite()}
+
+    def restart_server(self) -> None:
+        """The server forgets the rates of the links. A release that changes nothing waits for the machines."""
+        self.server.process.terminate()
+        self.server.process.wait(TIMEOUT_SECONDS)
+        self.start_server()
+        self.run(self.prefix("client"), *self.pushing)
 
     def invite(self, *flags: str) -> str:
         return str(json.loads(self.run(self.on_server, "invite", KEYSPACE, *flags, "--json"))["token"])
