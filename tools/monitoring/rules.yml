@@ -233,9 +233,10 @@ groups:
         annotations:
           summary: "The rollout to {{ $labels.keyspace }}:{{ $labels.channel }} has halted."
           description: Run `streamdiff status {{ $labels.keyspace }}` for the cause. The next release clears this alert.
+      # A pod that keeps dying reports after each restart. The range bridges attempts that are too short for StreamDiffMachinesFailed.
       - alert: StreamDiffMachinesSilent
-        expr: max by (job, keyspace) (sum without (channel) (streamdiff_rollout_problems{problem="silent"})) > 0
-        for: 15m
+        expr: max by (job, keyspace) (sum without (channel) (max_over_time(streamdiff_rollout_problems{problem="silent"}[6m]))) > 0
+        for: 20m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} followers of {{ $labels.keyspace }} have stopped reporting."

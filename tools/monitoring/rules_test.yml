@@ -366,6 +366,17 @@ tests:
         exp_samples: [{labels: "{}", value: 1}]
       - {expr: ALERTS, eval_time: 2h, exp_samples: []}
 
+  # A pod keeps dying. It is silent while Kubernetes waits, and has failed during its short attempts.
+  - interval: 1m
+    input_series:
+      - series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="silent"}'
+        values: _x61 1x3 stale _ 1x5 stale _ 1x7 stale _ 1x7 stale _ 1x7 stale
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMachinesSilent",alertstate="firing"})
+        eval_time: 100m
+        exp_samples: [{labels: "{}", value: 1}]
+      - {expr: ALERTS, eval_time: 2h, exp_samples: []}
+
   # A rollout advances for an hour, with the candidate's machines behind. Then it halts, until a release removes its series.
   - interval: 1m
     input_series:

@@ -27,12 +27,13 @@ package struct Standstill: Hashable, Sendable {
       let hasDied = !isSameProcess && before.isStarting && !before.hasEnded
       restarts = earlier.standstill.restarts + (hasDied ? 1 : 0)
     }
-    // A machine that was away has had no time to catch up.
-    let wasAway = earlier.age >= (isSameProcess ? before.silence : RolloutLimits.silence)
+    // A machine that was away has had no time to catch up. The pauses of a supervisor between two deaths are no absence.
+    let keepsDying = restarts >= Self.restartLimit
+    let wasAway = !keepsDying && earlier.age >= (isSameProcess ? before.silence : RolloutLimits.silence)
     let hasSwitched = report.running != nil && before.running != nil && report.running != before.running
     let hasWaited = report.isWaiting || before.isWaiting
     if wasAway || hasSwitched || hasWaited || report.channel != before.channel { return }
-    let isCredible = restarts < Self.restartLimit || earlier.span >= Self.defaultLimit
+    let isCredible = !keepsDying || earlier.span >= Self.defaultLimit
     if isSameProcess, isCredible, Self.shows(progressIn: report, after: earlier) { return }
     duration = earlier.standstill.duration + earlier.age
   }

@@ -149,6 +149,18 @@ private func download(_ report: inout MachineReport, adding bytes: UInt64) {
     #expect(scene.problems().first?.detail.hasSuffix("its process has died 38 times") == true)
   }
 
+  @Test("a supervisor that waits for minutes after each death does not start the time again")
+  mutating func backoff() {
+    scene.release()
+    scene.report.isStarting = true
+    for process in UInt64(2)...7 {
+      scene.group.time += .seconds(300)
+      scene.report.process = process
+      scene.run(for: 10)
+    }
+    #expect(scene.kinds() == [.stalled])
+  }
+
   @Test("every member knows the time, also after a restart and the loss of the member that has measured it")
   mutating func members() {
     scene.release()
