@@ -32,9 +32,8 @@ def test_data_backups_and_traces_are_private(tmp_path):
     source = write_tree(tmp_path / "source", {"password": b"secret"})
     with Server(tmp_path / "data", "--trace", str(tmp_path / "traces")) as server:
         assert mode(server.data_dir) == 0o700
-        run("push", source, server=server)
-        run("pull", tmp_path / "copy", "--trace", tmp_path / "pull.trace", server=server)
-        assert (mode(tmp_path / "traces"), mode(tmp_path / "pull.trace")) == (0o700, 0o600)
+        run("push", source, "--trace", tmp_path / "push.trace", server=server)
+        assert (mode(tmp_path / "traces"), mode(tmp_path / "push.trace")) == (0o700, 0o600)
         export = redirected(tmp_path / "export", "snapshot", "export", "-", "--server", server.address)
         assert mode(export) == 0o600
 
@@ -122,6 +121,10 @@ def test_versions_mirrors_and_restores_keep_the_mode(server, tmp_path):
     run("snapshot", "restore", tmp_path / "backup.sdx", "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored") as restored:
         assert copies.mode(restored) == 0o700
+    run("repo", "init", tmp_path / "backups")
+    run("repo", "backup", tmp_path / "backups", "--all", server=server)
+    assert copies.mode(None, "--backup", tmp_path / "backup.sdx") == 0o700
+    assert copies.mode(None, "--repo", tmp_path / "backups") == 0o700
     with Server(tmp_path / "target") as target:
         run("mirror", "--keyspace=default", "--from", server.address, "--to", target.address)
         assert copies.mode(target) == 0o700
