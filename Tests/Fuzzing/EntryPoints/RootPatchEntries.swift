@@ -202,7 +202,8 @@ extension RootPatchFrameWriter {
     throws(CodecError)
     -> [UInt8]
   {
-    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level).bytes
+    let packed =
+      data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level, effort: .thorough).bytes
     return try frame(plan: plan, data: data, packedData: packed, level: level)
   }
 }
