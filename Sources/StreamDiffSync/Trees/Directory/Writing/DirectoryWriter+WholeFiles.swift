@@ -79,8 +79,8 @@ extension DirectoryWriter {
       guard pieces.isEmpty, let placed = partialFiles.placed.whole(path, items) else { return nil }
       source = placed
     } else {
-      guard let ranges = Self.ranges(of: items, among: pieces, in: bytes) else { return nil }
-      source = .operations(run.operations.bytes, pieces: ranges)
+      guard let ordered = Self.order(pieces, as: items, in: bytes) else { return nil }
+      source = .operations(run.operations.bytes, pieces: ordered)
     }
     let isNamed = rules.cache.next != nil
     guard let directory = try? disk.directory(forNew: path, isNamed: isNamed) else { return nil }
@@ -103,26 +103,26 @@ extension DirectoryWriter {
   }
 
   /// - Returns: `nil` unless the values are exactly the file's pieces, all intact, and none may become a hole.
-  private static func ranges(
-    of items: [DirectoryRecord.Item], among values: DirectoryRun.Values, in bytes: UnsafeRawBufferPointer
-  ) -> [Range<Int>]? {
+  private static func order(
+    _ values: DirectoryRun.Values, as items: [DirectoryRecord.Item], in bytes: UnsafeRawBufferPointer
+  ) -> [DirectoryRun.Value]? {
     guard values.count == items.count else { return nil }
-    var byDigest = [Digest: Range<Int>](minimumCapacity: values.count)
+    var byDigest = [Digest: DirectoryRun.Value](minimumCapacity: values.count)
     for value in values {
       guard value.isIntact, case .piece(let digest) = value.tail,
         !FileAssembly.mayBeHole(value.bytes(in: bytes))
       else { return nil }
-      byDigest[digest] = value.range
+      byDigest[digest] = value
     }
-    var ranges: [Range<Int>] = []
-    ranges.reserveCapacity(items.count)
+    var ordered: [DirectoryRun.Value] = []
+    ordered.reserveCapacity(items.count)
     for item in items {
-      guard let range = byDigest.removeValue(forKey: item.digest), range.count == item.length else {
+      guard let value = byDigest.removeValue(forKey: item.digest), value.range.count == item.length else {
         return nil
       }
-      ranges.append(range)
+      ordered.append(value)
     }
-    return ranges
+    return ordered
   }
 
   private func submit(

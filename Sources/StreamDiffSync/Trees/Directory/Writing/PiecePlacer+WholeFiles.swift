@@ -6,8 +6,8 @@ extension PiecePlacer {
   /// A new file whose pieces are all at hand. It needs no `FileAssembly`, so any thread can create, write and close it.
   struct WholeFile: Sendable {
     enum Source: Sendable {
-      /// For each piece of the file, its range in the operations of a run.
-      case operations([UInt8], pieces: [Range<Int>])
+      /// The operations of a run, and the pieces among them in the file's order.
+      case operations([UInt8], pieces: [DirectoryRun.Value])
       /// A temporary file that has all pieces.
       case placed(directory: OpenFile, name: [UInt8], PlacedContent)
     }
@@ -75,20 +75,20 @@ extension PiecePlacer {
       switch source {
       case .placed(_, _, let placed):
         return FileContent(pieces: placed.pieces.map(\.piece))
-      case .operations(let operations, let ranges):
+      case .operations(let operations, let values):
         let result = operations.withUnsafeBytes { bytes in
           Result { () throws(FileError) in
-            try write(ranges.map { UnsafeRawBufferPointer(rebasing: bytes[$0]) }, to: file, in: tree)
+            try write(values, of: bytes, to: file, in: tree)
           }
         }
         return try result.get()
       }
     }
 
-    private func write(_ parts: [UnsafeRawBufferPointer], to file: OpenFile, in tree: String)
-      throws(FileError)
-      -> FileContent
-    {
+    private func write(
+      _ values: [DirectoryRun.Value], of bytes: UnsafeRawBufferPointer, to file: OpenFile, in tree: String
+    ) throws(FileError) -> FileContent {
+      let parts: [UnsafeRawBufferPointer] = values.map { $0.bytes(in: bytes) }
       try file.write(gathering: parts, at: 0, path: shown(in: tree))
       // A deployment knows its files by their stamps.
       let hasFingerprint = !isNamed && record.size >= WrittenFiles.leastBytes
@@ -96,10 +96,12 @@ extension PiecePlacer {
       var pieces: [FileContent.Piece] = []
       pieces.reserveCapacity(parts.count)
       var offset: UInt64 = 0
-      for (item, part) in zip(items, parts) {
+      for (item, value) in zip(items, values) {
+        let part = value.bytes(in: bytes)
+        let checksum = value.checksum ?? CRC32C(part.bytes)
         pieces.append(
           FileContent.Piece(
-            digest: item.digest, offset: offset, length: item.length, checksum: CRC32C(part.bytes)))
+            digest: item.digest, offset: offset, length: item.length, checksum: checksum))
         if hasFingerprint { fingerprint.add(part.bytes, at: offset) }
         offset += UInt64(part.count)
       }
