@@ -133,9 +133,9 @@ struct MemberInvitation {
 
   private func warnOfOlderTokens(naming first: String) {
     Output.complain(
-      "warning: tokens from before now name no other member than \(first). Machines learn the others, but a fresh CI "
-        + "runner fails while that host is down: issue new tokens once all members have joined, or use a name that leads "
-        + "to all members")
+      "warning: tokens from before now do not name the new member. Machines learn its address, but a fresh CI runner "
+        + "may fail while \(first) is down: issue new tokens once all members have joined, or use a name that leads to all "
+        + "members")
   }
 
   /// Finds a member to ask in place of a host that has lost its data.
