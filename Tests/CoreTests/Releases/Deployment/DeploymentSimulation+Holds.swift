@@ -9,6 +9,8 @@ extension DeploymentSimulation {
     /// The roots that were live at any time, and those with which a round has ended.
     var liveRoots: Set<Digest?> = []
     var finishedRoots: Set<Digest?> = []
+    /// Whether the round's server lacks the history that DEST has followed.
+    var hasOtherHistory = false
   }
 
   /// What the driver does before a download.

@@ -266,6 +266,7 @@ struct DeploymentSimulation {
       resolveTime = time
       if let target = server.target { machine.offered(.init(target, bytes: 1000)) }
       let continues = (machine.query.followed.trail ?? machine.query.expected).map(server.continues) ?? true
+      holds.hasOtherHistory = !continues
       return .resolved(
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
@@ -303,8 +304,8 @@ struct DeploymentSimulation {
   private mutating func delay(_ rest: Duration) throws {
     seen.insert(.delay)
     let isLater = disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false
-    let hasOtherHistory = disk.current.map { disk.record.preserved.contains($0.name) } ?? false
-    try require(isLater || hasOtherHistory, "it waits in vain")
+    let isOfFormerHistory = disk.current.map { disk.record.preserved.contains($0.name) } ?? false
+    try require(isLater || isOfFormerHistory || holds.hasOtherHistory, "it waits in vain")
     let end = decisionTime + Int(rest.seconds)
     if let deadline, deadline.isInherited { try require(end <= deadline.time, "a newer version waits anew") }
     deadline = (end, false)
