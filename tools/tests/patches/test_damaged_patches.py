@@ -67,6 +67,8 @@ def test_a_damaged_step_of_an_earlier_process_is_removed(tmp_path, finder):
         model = Model(server, tmp_path)
         model.publish(2)
         wait_for_steps(server, 2)
+        # Only a stop waits until the history lists both steps.
+        server.stop()
     damaged, intact = saved(server)
     flip(damaged)
     with Server(tmp_path / "data", *(["--scrub-period=1s"] if finder == "scrub" else [])) as server:
