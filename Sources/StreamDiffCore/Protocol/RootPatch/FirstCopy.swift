@@ -13,6 +13,11 @@ package enum FirstCopy {
     content.bytes >= leastBytes && former.allSatisfy { $0.entries == 0 }
   }
 
+  /// Whether content with this sample is worth an encoding that nobody has asked for. Whole frames shrink more than a sample.
+  package static func mayShrink(sample: [UInt8]) throws(CodecError) -> Bool {
+    try PrefixCodec.compress(sample, prefix: [], level: 1).count <= sample.count / 8 * 7
+  }
+
   /// Whether a server has time for an encoding that nobody has asked for.
   /// - Parameter load: the processors that its other threads keep busy.
   package static func isIdle(load: Double, processors: Double) -> Bool { load <= processors / 8 }

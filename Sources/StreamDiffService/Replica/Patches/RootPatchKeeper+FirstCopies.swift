@@ -43,13 +43,40 @@ extension RootPatchKeeper {
     let key = Self.key(ofFirstCopy: version.root, in: keyspace)
     var job = PatchJob(
       keyspace: keyspace, origin: .firstCopy, key: key, due: .now + Self.delay, isAwaited: false
-    ) { [store] in
+    ) { [store, counts] in
       guard let view = try store.view().pinned(to: key.to, of: keyspace.name) else { return nil }
       let content = try ReplicaContent(view, keyspace: keyspace.name)
-      return content.keyspace == keyspace ? (ReplicaContent(emptying: content), content) : nil
+      guard content.keyspace == keyspace else { return nil }
+      // The encoder would list all entries before it finds that out.
+      guard try FirstCopy.mayShrink(sample: Self.sample(of: content)) else {
+        counts.skipped.add(1)
+        return nil
+      }
+      return (ReplicaContent(emptying: content), content)
     }
     job.isUnasked = true
     add(job)
+  }
+
+  /// About half a megabyte of values, from leaves that are spread evenly over the content's bytes. Blocks.
+  private static func sample(of content: ReplicaContent) throws -> [UInt8] {
+    let (places, placeBytes): (Int, Int) = (32, 16 << 10)
+    let spacing: Int = content.tree.bytes / places + 1
+    var passed: Int = spacing / 2
+    var sample: [UInt8] = []
+    try content.tree.forEachLeaf { leaf in
+      defer { passed += leaf.bytes }
+      guard (passed + leaf.bytes) / spacing > passed / spacing else { return }
+      var records: [DigestRecord] = []
+      try content.readRecords(from: leaf.lower, to: nil, limit: leaf.count, into: &records)
+      var wanted: Int = placeBytes * ((passed + leaf.bytes) / spacing - passed / spacing)
+      let taken = records.prefix { record in
+        defer { wanted -= record.valueBytes }
+        return wanted > 0
+      }
+      try content.readValues(of: taken.map(\.key)) { _, value in value.withUnsafeBytes { sample += $0 } }
+    }
+    return sample
   }
 
   func endPull(_ pull: UInt64) { state.withLock { $0.firstCopies.end(pull) } }
