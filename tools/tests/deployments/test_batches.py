@@ -214,8 +214,8 @@ def test_a_restored_server_has_no_rollout(fleet, server, tmp_path):
     restore_from_export(server, tmp_path / "backup.sdx")
     assert (batches(), stable()) == (None, 1)
     wait_until(lambda: fleet.states() == {"web": "failed"}, 90, "the hold")
-    assert "without --batch" in fleet.publish("three", "--batch=1", code=5).stderr
-    assert "1 of 1 machine runs" in fleet.publish("three").stdout
+    assert "1 of 1 machine runs" in fleet.publish("three", "--batch=1").stdout
+    assert fleet.live("web") == "three" and ("web", 1) not in fleet.starts()
 
 
 def test_a_health_check_fails_a_start_but_only_marks_a_good_version(fleet, tmp_path):
