@@ -12,8 +12,9 @@ import pytest
 
 from background_command import BackgroundCommand, held_command
 from broken_disk_shim import shim
+from idle_processes import wait_until_idle
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import run, run_json, status
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked, write_release
 
@@ -398,6 +399,10 @@ def test_a_piece_that_changes_behind_its_checksum_is_refused(late, source, serve
         scanned = push.bytes_read("large-0")
         hold.resume()
         push.command.wait_until(lambda: push.bytes_read("large-0") > scanned + SAMPLE_BYTES, "the session's own read")
+        # Before the refusal has arrived, the end of the scan would find the change, and read the file again.
+        push.command.wait_until(lambda: not status(server)["sessions"], "the refusal")
+        wait_until_idle(server.pid)
+        wait_until_idle(push.command.process.pid)
         assert push.finish() == 1
     assert "does not have the digest in its key" in push.errors
     # Earlier entries may have arrived on their own.
