@@ -55,7 +55,7 @@ extension EntryPoints {
 
   static let deathRecord = EntryPoint(
     "death-record",
-    seeds: { [Array("attempt 3 - deaths 2 \(SHA256.digest([2])) 4 1048576 memory 77 12".utf8)] }
+    seeds: { [Array("attempt 3 - deaths 2 \(SHA256.digest([2])) 4 5 1048576 memory 77 12".utf8)] }
   ) { input, seen in
     guard var record = DeathRecord(text: String(decoding: input, as: UTF8.self)) else {
       return seen.note("refused")

@@ -3,7 +3,7 @@
 /// Unlike an `AttemptRecord` it refuses nothing, because the cause is usually the machine's and not the version's. It is stored
 /// as one line of words:
 ///
-///     [attempt VERSION ROOT] [deaths VERSION ROOT COUNT SAVED-BYTES CAUSE BOOT MEMORY-KILLS]
+///     [attempt VERSION ROOT] [deaths VERSION ROOT COUNT TOTAL SAVED-BYTES CAUSE BOOT MEMORY-KILLS]
 package struct DeathRecord: Hashable, Sendable {
   /// What the kernel tells about the end of an earlier process.
   package struct Host: Hashable, Sendable {
@@ -25,6 +25,8 @@ package struct DeathRecord: Hashable, Sendable {
     let content: ReleasedContent
     /// Those in a row that have made no progress.
     let count: UInt8
+    /// All since the last finished update.
+    let total: UInt8
     /// The most bytes that an attempt at `content` has left.
     let savedBytes: UInt64
     let cause: Cause
@@ -34,6 +36,8 @@ package struct DeathRecord: Hashable, Sendable {
 
   /// This many deaths without progress are a failure.
   package static let limit: UInt8 = 3
+  /// This many are a failure even with progress. A process that lacks memory may get a little further after each restart.
+  package static let totalLimit: UInt8 = 6
   /// A process that runs out of memory at the same step still writes a few more files each time.
   package static let leastProgress: UInt64 = 512 << 10
 
@@ -52,8 +56,10 @@ package struct DeathRecord: Hashable, Sendable {
     let hasGotFurther = known.map { savedBytes >= $0 && savedBytes - $0 >= Self.leastProgress } ?? false
     let earlier = deaths?.count ?? 0
     let count = hasGotFurther && earlier < Self.limit ? 0 : min(earlier, .max - 1) + 1
+    let total = min(deaths?.total ?? 0, .max - 1) + 1
     deaths = Deaths(
-      content: content, count: count, savedBytes: max(known ?? 0, savedBytes), cause: cause(on: host),
+      content: content, count: count, total: total, savedBytes: max(known ?? 0, savedBytes),
+      cause: cause(on: host),
       host: host)
   }
 
@@ -66,7 +72,11 @@ package struct DeathRecord: Hashable, Sendable {
   /// The failure names the content of the last death, so a newer version gets its chance before a release counts it as failed.
   /// - Parameter memoryBytes: what this process may use.
   package func failure(memoryBytes: @autoclosure () -> Int) -> MachineReport.Failure? {
-    guard let deaths, deaths.count >= Self.limit else { return nil }
+    guard let deaths, deaths.count >= Self.limit || deaths.total >= Self.totalLimit else { return nil }
+    let finding =
+      deaths.count >= Self.limit
+      ? "\(deaths.count) attempts in a row have died without progress"
+      : "\(deaths.total) attempts in a row have died"
     let memory = "the process may use \(readable(bytes: UInt64(clamping: memoryBytes())))"
     let cause =
       switch deaths.cause {
@@ -75,7 +85,7 @@ package struct DeathRecord: Hashable, Sendable {
       case .unknown: "it was killed or has crashed, most likely for lack of memory (\(memory))"
       }
     let text =
-      "\(deaths.count) attempts in a row have died without progress, the last one at \(deaths.content.name): "
+      "\(finding), the last one at \(deaths.content.name): "
       + "\(cause). Check the machine's kernel log; it keeps trying"
     return MachineReport.Failure(.pull, at: deaths.content, fitting: text)
   }
@@ -88,7 +98,7 @@ package struct DeathRecord: Hashable, Sendable {
     var all: [String] = attempt.map { ["attempt"] + words($0) } ?? []
     if let deaths {
       all += ["deaths"] + words(deaths.content)
-      all += ["\(deaths.count)", "\(deaths.savedBytes)", deaths.cause.rawValue]
+      all += ["\(deaths.count)", "\(deaths.total)", "\(deaths.savedBytes)", deaths.cause.rawValue]
       all += ["\(deaths.host.boot)", "\(deaths.host.memoryKills)"]
     }
     return all.joined(separator: " ")
@@ -108,10 +118,12 @@ package struct DeathRecord: Hashable, Sendable {
         continue
       }
       let count = UInt8(clamping: number())
+      let total = UInt8(clamping: number())
       let savedBytes = number()
       let cause = words.popFirst().flatMap { Cause(rawValue: String($0)) } ?? .unknown
       let host = Host(boot: number(), memoryKills: number())
-      deaths = Deaths(content: named, count: count, savedBytes: savedBytes, cause: cause, host: host)
+      deaths = Deaths(
+        content: named, count: count, total: total, savedBytes: savedBytes, cause: cause, host: host)
     }
     guard text == line else { return nil }
   }

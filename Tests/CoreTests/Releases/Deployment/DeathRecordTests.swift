@@ -32,15 +32,21 @@ private func content(_ number: UInt8) -> ReleasedContent {
 
   @Test("an attempt that gets further than all before it starts the count again")
   mutating func progress() throws {
-    for step in UInt64(1)...10 {
-      try die(leaving: step * 1000)
-      try die(leaving: 0)
+    for kilobytes: UInt64 in [1000, 0, 2000, 0, 2000] {
+      try die(leaving: kilobytes)
       #expect(failure == nil)
     }
-    try die(leaving: 10_000)
-    #expect(failure == nil)
-    try die(leaving: 10_000)
-    #expect(failure != nil)
+    try die(leaving: 2000)
+    #expect(failure?.message.hasPrefix("3 attempts in a row have died without progress") == true)
+  }
+
+  @Test("the sixth death is a failure even if each attempt gets further")
+  mutating func creeping() throws {
+    for step in UInt64(1)...6 {
+      #expect(failure == nil)
+      try die(leaving: step * 1000)
+    }
+    #expect(failure?.message.hasPrefix("6 attempts in a row have died, the last one at v2") == true)
   }
 
   @Test("the count goes on across versions, and the failure names one at which an attempt has died")
@@ -65,7 +71,7 @@ private func content(_ number: UInt8) -> ReleasedContent {
   @Test("a stored line stays readable, and a cut one is refused")
   func stored() throws {
     let root = SHA256.digest([2]).description
-    let line = "attempt 3 - deaths 2 \(root) 4 1048576 memory 77 12"
+    let line = "attempt 3 - deaths 2 \(root) 4 5 1048576 memory 77 12"
     let read = try #require(DeathRecord(text: line))
     #expect(read.attempt == ReleasedContent(version: 3, root: nil))
     #expect(read.failure(memoryBytes: 1)?.content == content(2))

@@ -47,7 +47,9 @@ private struct Scene {
       if move.to == moves[0].to { version.tags = ["stable"] }
       return version
     }
-    let reports = group.status(at: node).machines.map(\.held)
+    var reports = group.status(at: node).machines.map(\.held)
+    // The simulated group knows no rollouts, and so has cleared the turn.
+    reports[0].report.turn = report.turn
     var status = RolloutStatus(reports, versions: versions, RolloutQuery(), rollouts: rollouts)
     status.measureStandstills(versions: versions, now: now) { [moves] _ in moves }
     return FleetVerdict(status).problems
