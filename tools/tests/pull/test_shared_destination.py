@@ -111,6 +111,14 @@ def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, is_
     assert read_tree(dest / "current" if is_atomic else dest) == model(2)
 
 
+def test_a_waiting_pull_creates_a_private_dest_for_a_private_source(server, tmp_path):
+    source = write_tree(tmp_path / "source", model(1))
+    source.chmod(0o700)
+    run("push", source, server=server)
+    run("pull", tmp_path / "dest", *WAIT, server=server, timeout=90)
+    assert read_tree(tmp_path / "dest") == model(1) and (tmp_path / "dest").stat().st_mode & 0o777 == 0o700
+
+
 def test_refusals_name_the_remedy_and_the_holder(server, tmp_path):
     run("push", write_tree(tmp_path / "source", model(1)), server=server)
     dest = tmp_path / "dest"

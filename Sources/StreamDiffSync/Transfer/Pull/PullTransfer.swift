@@ -132,13 +132,20 @@ struct PullTransfer {
       return try await preview(.nothing, kind, rules, client)
     }
     let created = NewDestination(dest, kind, rules)
-    defer { created?.removeIfUndecided() }
+    // Another pull may be writing to the directory, or this one is about to lock it.
+    var isContended = false
+    defer { if !isContended { created?.removeIfUndecided() } }
+    if created != nil { options.claim?.hasCreatedDestination = true }
     let tuning = SessionTuning(requested: options.requestedSettings)
     // The server reports rejected settings only after the seal.
     let route = AsyncCondition(
       PullRoute(takesPatches: !tuning.refusesDeltas, isSingleRound: tuning.requestedSettings.isEmpty))
     while true {
-      let sink = try await open(assuming: assumption, rules, client)
+      let sink: LocalSink
+      do { sink = try await open(assuming: assumption, rules, client) } catch {
+        isContended = ClientFailure(error).cause == .destinationLocked
+        throw error
+      }
       do {
         return try await observer.guarding {
           defer {

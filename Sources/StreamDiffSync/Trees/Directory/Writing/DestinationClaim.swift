@@ -20,6 +20,13 @@ final class DestinationClaim: Sendable {
   }
 
   private let state: Mutex<State> = Mutex(State())
+  private let isCreator: Atomic<Bool> = Atomic(false)
+
+  /// Whether an earlier round has created the destination, and left it for `tryLock`.
+  var hasCreatedDestination: Bool {
+    get { isCreator.load(ordering: .relaxed) }
+    set { isCreator.store(newValue, ordering: .relaxed) }
+  }
 
   /// Whether a round has failed in `require`, and `tryLock` has not succeeded since.
   var isPending: Bool { state.withLock { $0.request != nil } }
