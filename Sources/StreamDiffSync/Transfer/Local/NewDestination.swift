@@ -22,7 +22,8 @@ final class NewDestination: Sendable {
   /// - Returns: `nil` if the destination exists, or gets its mode otherwise.
   init?(_ dest: TransferLocation, _ kind: KeyspaceKind, _ rules: PullRules) {
     let isPlain: Bool = rules.records != nil && !rules.isArchive && !rules.isDryRun
-    guard kind == .directory, isPlain, !dest.isStream, !dest.exists else { return nil }
+    let isNew: Bool = !dest.exists || rules.claim?.hasCreatedDestination == true
+    guard kind == .directory, isPlain, !dest.isStream, isNew else { return nil }
     path = dest.name
   }
 
