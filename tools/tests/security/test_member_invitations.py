@@ -106,8 +106,9 @@ def test_a_stored_invitation_and_member_of_format_1_still_work(tmp_path, monkeyp
         monkeypatch.setenv(name, value)
     with tarfile.open(ROOT / "Tests/Fixtures/member-1/setups.tar.xz") as archive:
         archive.extractall(tmp_path)
-    # The fixture has no data, so without an id the first host would wait for its group.
-    first = Server(tmp_path / "first-data", f"--setup={tmp_path}/first", "--node-id=1")
+    # The fixture has no data, without which the first host would wait for its group.
+    Server(tmp_path / "first-data").start().stop()
+    first = Server(tmp_path / "first-data", f"--setup={tmp_path}/first")
     with first, Server(tmp_path / "second-data", f"--setup={tmp_path}/second") as second:
         command("status", "--token-file", tmp_path / "line", "--server", first.address)
         operator = ("--token-file", tmp_path / "operator.token", "--server", first.address)
