@@ -8,6 +8,7 @@ extension EntryPoints {
     let history = TopModeHistory(decoding: input)
     let again = TopModeHistory(decoding: history.encoded)
     try require(again.mode(of: nil) == history.mode(of: nil), "the stored form has another mode")
-    seen.note(String(history.mode(of: nil).bits, radix: 8))
+    seen.note(history.mode(of: nil) == .closed ? "private" : "readable")
+    seen.note(count: history.encoded.count)
   }
 }
