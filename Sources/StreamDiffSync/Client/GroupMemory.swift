@@ -185,10 +185,3 @@ extension StreamDiffClient {
 extension ViewClient {
   package var succession: GroupSuccession { connection.dialer.memory?.known ?? GroupSuccession() }
 }
-
-extension PullOptions {
-  package var lossPolicy: GroupMemory.LossPolicy {
-    guard acceptsLoss else { return .refuse }
-    return isDryRun ? .acceptWithoutSaving : .accept
-  }
-}

@@ -60,3 +60,10 @@ public struct PullOptions: Sendable {
     self.isDryRun = isDryRun
   }
 }
+
+extension PullOptions {
+  package var lossPolicy: GroupMemory.LossPolicy {
+    guard acceptsLoss else { return .refuse }
+    return isDryRun ? .acceptWithoutSaving : .accept
+  }
+}
