@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import grpc
+
 from checksums import crc32c
 
 Metadata = tuple[tuple[str, str], ...]

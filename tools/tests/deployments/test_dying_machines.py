@@ -5,6 +5,7 @@ import json
 import random
 
 import pytest
+
 from background_command import BackgroundCommand
 from initialized_server import command
 from proxy_faults import Hold

@@ -3,6 +3,7 @@
 import subprocess
 
 import pytest
+
 from background_command import BackgroundCommand
 from certificates import Authority
 from initialized_server import command

@@ -6,6 +6,7 @@ import shutil
 import tarfile
 
 import pytest
+
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from invited_member import InvitedMember

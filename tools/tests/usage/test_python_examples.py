@@ -15,9 +15,10 @@ from pathlib import Path
 
 import grpc
 import pytest
+from google.protobuf import text_format
+
 import sync_client
 from certificates import Authority
-from google.protobuf import text_format
 from initialized_server import InitializedServer
 from stock_files import module
 from streamdiff_tools import ROOT, Server, free_port, keyspace, run, run_json
