@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 import SwiftOverlayShims  // a debug build may take it for the origin of timespec
