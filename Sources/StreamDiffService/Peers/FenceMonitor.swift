@@ -229,7 +229,7 @@ extension MemberFence {
     }
     let undo =
       "If this site's data is the one to keep, restart one fenced member with `--force-new-group \(successor.group)` instead, "
-      + "which fences that group."
+      + "which fences that group, and takes all that was written there out of service."
     return Alarm(.critical, problem, remedy: "\(rejoin) \(undo)")
   }
 }
