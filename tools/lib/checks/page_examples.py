@@ -10,7 +10,7 @@ A `text` block is all that the `sh` block before it prints. These parts of it ma
 
 HTML comments direct the tests:
 
-- `<!-- test: COMMANDS -->` runs hidden commands, which wait for an event or cause a fault;
+- `<!-- test: COMMANDS -->` runs hidden commands, which set the page up, wait for an event or cause a fault;
 - `<!-- run by PATH -->` names another test, which extracts the next block and runs it;
 - `<!-- not run: REASON -->` says why no test can run the next block.
 """

@@ -3,12 +3,15 @@
 One Bash runs a page's `sh` blocks unchanged and in order, in network and PID namespaces of its own. Every command must
 succeed, so a page shows a failure as `COMMAND || echo "exit code $?"`. `page_examples` describes the wildcards in
 a page's output, and the comments that direct this test.
+
+The shell starts in an empty directory, with the functions of `page_shell.sh`, and its jobs end with the page.
 """
 
 import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -50,9 +53,8 @@ def run_steps(steps, work):
     if any("hf download" in step.commands for step in steps):
         fill_model_cache(work)
     logs = [work / f"step-{number}.log" for number in range(len(steps))]
-    script = "set -e -o pipefail\numask 022\nip link set lo up\n"
+    script = Path(__file__).with_name("page_shell.sh").read_text()
     script += "".join(f"exec > '{log}' 2>&1\n{step.commands}" for step, log in zip(steps, logs, strict=True))
-    script += 'test -z "$(jobs -r)" || { echo "The page leaves these running:"; jobs -r; exit 1; }\n'
     environment = {"PATH": f"{work}/bin:{os.environ['PATH']}", "HOME": work, "TMPDIR": work, "LC_ALL": "C.UTF-8"}
     environment |= {"STREAMDIFF_LOG_PREFILL": "off", "STREAMDIFF_SOURCE": ROOT}
     command = [*ISOLATED, "bash", "-c", script]
