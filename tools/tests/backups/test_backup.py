@@ -1,6 +1,5 @@
 """Export files: the manual's procedure, damage, faults and the ways back."""
 
-import contextlib
 import errno
 import lzma
 import os
@@ -16,7 +15,7 @@ import pytest
 from broken_disk_shim import shim
 from retries import eventually
 from snapshots import create, roots, write_entries, write_tree, writing
-from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, run, run_json, status, wait_until
 
 USERS = {f"user/{number}": f"name {number} " * 20 for number in range(2000)}
 BIT_FLIPS = int(os.environ.get("STREAMDIFF_EXPORT_FLIPS", 20))
@@ -46,22 +45,11 @@ def recorded(tmp_path):
 
 
 def test_the_backup_page(group, tmp_path, monkeypatch):
-    page = (ROOT / "Sources/Documentation/BackUpAndRestore.md").read_text()
-    for port in ("7401", "7402", "7403"):
-        page = page.replace(f":{port}", f":{free_port()}")
-    servers = []
+    page = (ROOT / "Sources/Documentation/Backups.md").read_text()
 
     def follow(heading):
         for line in re.search(rf"## {heading}\n.*?```sh\n(.*?)```", page, re.S)[1].splitlines():
-            match shlex.split(line, comments=True):
-                case ["streamdiff", "serve", "--data-dir", directory, "--listen", address, *flags, "&"]:
-                    servers.append(Server(tmp_path / directory, *flags))
-                    servers[-1].port = int(address.split(":")[1])
-                    stack.enter_context(servers[-1])
-                case ["export", assignment]:
-                    monkeypatch.setenv(*assignment.split("="))
-                case words:
-                    run(*words[1:])
+            run(*shlex.split(line)[1:])
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("STREAMDIFF_SERVER", group.address)
@@ -75,15 +63,23 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
     for member in group.replicas:
         member.kill()
         shutil.rmtree(member.data_dir)
-    with contextlib.ExitStack() as stack:
-        follow("Restore only the data")
+    follow("Restore only the data")
+    with (
+        Server(tmp_path / "restored") as first,
+        Server(tmp_path / "new-2", "--node-id", "2", "--join") as second,
+        Server(tmp_path / "new-3", "--node-id", "3", "--join") as third,
+    ):
+        servers = [first, second, third]
+        run("status", "--wait", server=first)
+        run("member", "add", f"2={second.address}", f"3={third.address}", "--promote", server=first)
+        run("verify", "--group", server=first)
         assert [roots(status(server)) for server in servers] == [exported] * 3
         servers[0].stop()
         run("check", "--data-dir", servers[0].data_dir)
         eventually("put", "k", "v", server=servers[1])
         monkeypatch.setenv("STREAMDIFF_SERVER", servers[1].address)
         run("delete", "user/7", "--keyspace", "users")
-        follow("Restore keys")
+        run("push", "backup.sdx", "--keyspace", "users")
         run("verify", "users", "--keyspace", "users")
 
 

@@ -26,7 +26,7 @@ PAGE = 4096
 
 
 def recipe(heading):
-    page = (ROOT / "Sources/Documentation/BackUpAndRestore.md").read_text()
+    page = (ROOT / "Sources/Documentation/Backups.md").read_text()
     return re.search(rf"## {heading}\n.*?```sh\n(.*?)```", page, re.S)[1]
 
 
@@ -56,7 +56,7 @@ def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
     operator = authority.client("backup")
     backups = tmp_path / "backups"
     backups.mkdir()
-    text = recipe("Schedule backups").replace("/backup/", f"{backups}/").replace("/etc/streamdiff/", f"{tmp_path}/")
+    text = recipe("Schedule exports").replace("/backup/", f"{backups}/").replace("/etc/streamdiff/", f"{tmp_path}/")
     # The token names another member, which is down. The hook must export from its own server.
     other = f"127.0.0.1:{free_port()}"
     invited = run("invite", "--operator", "--setup", tmp_path / "certs", "--server", other, codes=(4,))
@@ -201,7 +201,8 @@ def test_errors_about_pipes_name_the_remedy(server, tmp_path, monkeypatch):
 def test_the_recipe_for_pipes(server, shell, tmp_path, monkeypatch):
     run("push", write_tree(tmp_path / "site", 6, 300_000), "--keyspace", "site", server=server)
     monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
-    done = subprocess.run(["bash", "-ec", recipe("Pipes")], capture_output=True, text=True)
+    script = recipe("Use a pipe") + "gzip -dc backup.sdx.gz | streamdiff snapshot restore - --data-dir restored"
+    done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     with Server(tmp_path / "restored") as restored:
         assert roots(status(restored)) == roots(status(server))

@@ -308,7 +308,7 @@ def test_an_archive_has_owners_times_hard_links_and_pipes(server, tmp_path):
 
 
 def test_the_example_of_the_manual_lists_reads_and_watches(server, tmp_path):
-    page = (ROOT / "Sources/Documentation/Library.md").read_text()
+    page = (ROOT / "Sources/Documentation/Programs.md").read_text()
     (generate,) = re.findall(r"^python3( -m grpc_tools.*)", page, re.MULTILINE)
     (program,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     script = f'protos=$1; "$0"{generate}'

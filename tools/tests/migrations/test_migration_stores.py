@@ -151,7 +151,7 @@ def test_a_put_is_not_applied_without_its_receipt(store, server, modules):
 
 def grant_documented_rights(store, password):
     if isinstance(store, Redis):
-        manual = (ROOT / "Sources/Documentation/MoveFromEtcd.md").read_text()
+        manual = (ROOT / "Sources/Documentation/Keys.md").read_text()
         quoted = manual.split("## Rights in the store")[1].split("\n## ")[0].split("`")
         rules = " ".join(text for text in quoted if text.startswith(("+", "~"))).replace("app:", "app/")
         store.everywhere("ACL", "SETUSER", "mover", "on", f">{password}", *rules.split())

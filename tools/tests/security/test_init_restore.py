@@ -176,8 +176,10 @@ def test_init_refuses_or_warns_of_what_would_strand_the_machines(lost, tmp_path)
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_the_guide_restores_the_user_the_owners_and_the_unit(lost):
-    steps = steps_of((MANUAL / "BackUpAndRestore.md").read_text())
+    steps = steps_of((MANUAL / "Backups.md").read_text())
     (documented,) = [step.commands for step in steps if "sudo streamdiff init --restore" in step.commands]
+    # The guide tells the reader of a signed and encrypted repository to add these flags.
+    documented = f"{documented.strip()} --trust sign.key.pub --encrypt-key data.key"
     check = f"""
         streamdiff deploy site /srv/site --once <<< {lost.later}
         grep -x stable /srv/site/current/page

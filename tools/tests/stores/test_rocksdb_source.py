@@ -428,7 +428,7 @@ def test_a_link_to_the_database_is_resolved_once(writer, server, tmp_path):
 def test_the_example_of_the_manual_copies_a_running_database(writer, server):
     writer.start()
     writer.fill(10)
-    (example,) = [step for step in steps_of((MANUAL / "MoveFromEtcd.md").read_text()) if "rocksdb:" in step.commands]
+    (example,) = [step for step in steps_of((MANUAL / "Keys.md").read_text()) if "rocksdb:" in step.commands]
     for command in example.commands.replace("rocksdb:/var/lib/app/db", writer.source).splitlines():
         run(*command.split()[1:], server=server)
     assert scan(server, "--keyspace", "app") == writer.content

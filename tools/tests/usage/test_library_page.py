@@ -1,4 +1,4 @@
-"""The examples in Library.md are the programs that tools/consumer builds."""
+"""The examples in Programs.md are the programs that tools/consumer builds."""
 
 import pytest
 
@@ -8,4 +8,4 @@ from streamdiff_tools import ROOT
 @pytest.mark.parametrize("example", ["Embedded", "ClientOnly", "Release"])
 def test_manual_shows_the_example(example):
     program = (ROOT / "Tests/Consumer" / example / "main.swift").read_text()
-    assert f"```swift\n{program}```" in (ROOT / "Sources/Documentation/Library.md").read_text()
+    assert f"```swift\n{program}```" in (ROOT / "Sources/Documentation/Programs.md").read_text()
