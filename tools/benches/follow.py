@@ -6,7 +6,7 @@ The same saves run in a tree of N files and in one of a tenth of that. Wanted: a
 tree, at most twice that of the small one, and under 1 % of a core for both idle followers together.
 
 Then one of 20,000 files is deployed with and without patterns. Wanted: 96 patterns at most double the processor time,
-and a further machine with the flags of DeployApplication.md costs the server at most 0.02 s.
+and a further machine with the flags of Applications.md costs the server at most 0.02 s.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""The recipe of DeployApplication.md under load: updates and reverts with SQLite and uploads, behind nginx."""
+"""The recipe of Applications.md under load: updates and reverts with SQLite and uploads, behind nginx."""
 
 import contextlib
 import itertools

@@ -14,7 +14,7 @@ from local_files import write_tree
 from replica_group import Group
 from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, wait_until
 
-PAGE = ROOT / "Sources/Documentation/Design/RolloutDesign.md"
+PAGE = ROOT / "Sources/Documentation/BuildsAndCI.md"
 RECIPE = re.search(r"# in the pipeline\n(.*?)```", PAGE.read_text(), re.DOTALL)[1]
 
 

@@ -13,7 +13,7 @@ from shared_server import own_keyspace
 
 server = own_keyspace
 
-PAGE = (MANUAL / "Recipes.md").read_text()
+PAGE = (MANUAL / "Applications.md").read_text()
 
 
 class PHP(LoopbackServer):
@@ -53,7 +53,7 @@ def site(number):
 
 
 def test_only_hashed_assets_outlive_their_version(machine):
-    nginx = serve(machine, recipe("A site with hashed assets"))
+    nginx = serve(machine, recipe("Serve hashed assets"))
 
     def scripts():
         return [get(nginx, f"/assets/cart-{number:08x}.js") for number in (1, 2, 3)]
@@ -84,7 +84,7 @@ def test_php_runs_each_version_at_once_only_with_the_resolved_root(machine):
         php = machine.enter_context(PHP(machine.work / f"php-{name}"))
         return serve(machine, block.replace("unix:/run/php/php-fpm.sock", f"127.0.0.1:{php.port}"), name)
 
-    block = recipe("PHP with OPcache")
+    block = recipe("Run PHP")
     resolving = start("resolving", block)
     naive = start("naive", block.replace("$realpath_root", "$document_root"))
     machine.deploy(application(1) | {"public/admin.php": b"<?php echo 'admin';"})

@@ -12,7 +12,7 @@ from local_files import write_tree
 from manual_pages import MANUAL
 from streamdiff_tools import BINARY
 
-PAGE = (MANUAL / "PublishFromCI.md").read_text()
+PAGE = (MANUAL / "BuildsAndCI.md").read_text()
 SUBJECT = "Fix $(prices) and `more`"
 # The user's own commands. `public` exists only after the build.
 BUILD = "cp -R pages public"

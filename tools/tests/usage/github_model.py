@@ -1,4 +1,4 @@
-"""GitHub's rules for the workflows of "Publish from CI". Quoted titles are pages of GitHub's documentation."""
+"""GitHub's rules for the workflows of "Builds and CI". Quoted titles are pages of GitHub's documentation."""
 
 import itertools
 import re

@@ -1,4 +1,4 @@
-"""GitLab's rules for the jobs of "Publish from CI", with default settings. Names in backticks are from its code."""
+"""GitLab's rules for the jobs of "Builds and CI", with default settings. Names in backticks are from its code."""
 
 import itertools
 import re

@@ -1,4 +1,4 @@
-"""Runs the jobs of "Publish from CI" against a real server, under the rules of GitHub and of GitLab."""
+"""Runs the jobs of "Builds and CI" against a real server, under the rules of GitHub and of GitLab."""
 
 import contextlib
 import os

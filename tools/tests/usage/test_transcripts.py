@@ -44,11 +44,13 @@ def transcript_of(page):
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize("page", [ROOT / "README.md", MANUAL / "FirstRollout.md"], ids=lambda page: page.name)
+@pytest.mark.parametrize("page", [ROOT / "README.md", MANUAL / "FirstRelease.md"], ids=lambda page: page.name)
 def test_the_transcript_leads_to_a_rollback_on_another_host(page, hosts):
     token = ""
     deployed = []
-    for host, command, shown in transcript_of(page.read_text().split(f"## {CONTROLLER}")[0]):
+    # The README shows its release and rollback before their set-up.
+    use, _, set_up = page.read_text().split(f"## {CONTROLLER}")[0].partition("## Set it up")
+    for host, command, shown in transcript_of(set_up + use):
         asks_for_token = re.search(r"streamdiff (login|deploy)", command)
         done = hosts[host].run(command, paste=token if asks_for_token else "")
         assert done.returncode == 0, f"{command}\n{done.stdout}"
