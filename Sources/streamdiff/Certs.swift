@@ -6,7 +6,7 @@ import StreamDiffTransport
 struct Certs: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "certs",
-    abstract: "Create a CA, and certificates for nodes and clients.",
+    abstract: "Create a CA, and certificates for servers and clients.",
     discussion: help(
       "Keys are ECDSA P-256 and have mode 0600. No file is ever overwritten.", "init certs",
       "node certs db1.example.com 10.0.0.1", "client certs alice --role operator", "show certs"),
@@ -72,7 +72,7 @@ struct Certs: ParsableCommand {
       commandName: "init",
       abstract: "Create a CA: DIR/ca.crt, DIR/ca.key and DIR/roles.conf.",
       discussion: help(
-        "Every node and client needs ca.crt. A node also needs roles.conf to admit tokens. Only `certs` and `invite` need ca.key.",
+        "Every server and client needs ca.crt. A server also needs roles.conf to admit tokens. Only `certs` and `invite` need ca.key.",
         "init certs"))
 
     @OptionGroup var common: Common

@@ -10,8 +10,8 @@ struct Compact: ClientCommand {
       Example:
         streamdiff compact --server 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 
-      Compacts each replica in --server, one after another. Reads and writes continue meanwhile. Replicas also compact by \
-      themselves after large deletions. The first line of a replica gives the size of its state, and the others say what its \
+      Compacts each server in --server, one after another. Reads and writes continue meanwhile. Servers also compact by \
+      themselves after large deletions. The first line of a server gives the size of its state, and the others say what its \
       data directory still holds.
 
       \(Exit.table)
@@ -36,7 +36,7 @@ struct Compact: ClientCommand {
           ]))
         guard !server.json else { continue }
         Output.print(
-          "node \(report.nodeID)   \(address): compacted from \(readable(bytes: report.bytesBefore)) to "
+          "member \(report.nodeID)   \(address): compacted from \(readable(bytes: report.bytesBefore)) to "
             + readable(bytes: report.bytesAfter))
         for line in report.space.map(Self.lines) ?? [] { Output.print("  \(line)") }
       } catch {

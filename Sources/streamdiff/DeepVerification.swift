@@ -67,7 +67,7 @@ struct DeepVerification {
         reading.damageCount > 0
         ? "\(reading.damageCount) damaged" : reading.isComplete ? "sound" : "not all was read"
       let head =
-        "node \(reading.nodeID)   \(finding.address): \(verdict), \(reading.entries) stored entries of "
+        "member \(reading.nodeID)   \(finding.address): \(verdict), \(reading.entries) stored entries of "
         + "\(readable(bytes: reading.bytes)) in \(fixed(reading.elapsed.seconds, digits: 2)) s "
         + "(\(readable(bytes: UInt64(reading.bytesPerSecond)))/s)"
       var lines = [head]

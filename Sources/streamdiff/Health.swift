@@ -113,11 +113,11 @@ struct Health: AsyncParsableCommand {
 
 extension GroupHealth {
   fileprivate var lines: [String] {
-    let headings = ["node", "address", "role", "version", "term", "applied", "lag", "health"]
+    let headings = ["member", "address", "role", "version", "term", "applied", "lag", "health"]
     let table = TextTable.lines([headings] + rows.map(\.cells), right: [0, 4, 5, 6])
     let alarms = findings.flatMap { finding in
       let nodes = finding.reporters.map { "\($0.rawValue)" }
-      let source = "reported by node\(nodes.count == 1 ? "" : "s") \(nodes.joined(separator: ", "))"
+      let source = "reported by member\(nodes.count == 1 ? "" : "s") \(nodes.joined(separator: ", "))"
       return finding.alarm.lines(remark: nodes.isEmpty ? nil : source)
     }
     return table + alarms + ["health   \(Tint.states(in: level.rawValue)): \(printable(summary.utf8))"]

@@ -13,7 +13,7 @@ struct Member: AsyncParsableCommand {
         streamdiff serve --data-dir ./c --listen 127.0.0.1:7403 --node-id 3 --join
         streamdiff member add 2=127.0.0.1:7402 3=127.0.0.1:7403 --promote
 
-      The example grows one replica to three. A new member first receives the group's data and does not vote. \
+      The example grows one server to three members. A new member first receives the group's data and does not vote. \
       It is promoted once it keeps up. A server that was always alone becomes a group when the first member is added.
 
       \(Exit.table)
@@ -42,7 +42,7 @@ struct Member: AsyncParsableCommand {
   struct Add: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "add",
-      abstract: "Add replicas that were started with --join.",
+      abstract: "Add servers that were started with --join.",
       discussion: """
         They receive the group's data, and do not vote before they are promoted. A member that has moved gets its new address.
         """)
@@ -131,13 +131,13 @@ struct Member: AsyncParsableCommand {
     var ids: [NodeID] { nodes.map { NodeID($0) } }
 
     func validate() throws {
-      if nodes.contains(0) { throw ValidationError("node 0: numbers begin at 1") }
+      if nodes.contains(0) { throw ValidationError("member 0: numbers begin at 1") }
     }
 
     func check(among members: [ServerStatus.Member]) throws(ClientFailure) {
       let known = members.map(\.nodeID)
       guard let unknown = nodes.first(where: { !known.contains($0) }) else { return }
-      throw ClientFailure(.refused, "node \(unknown) is no member of this group")
+      throw ClientFailure(.refused, "this group has no member \(unknown)")
     }
   }
 
@@ -188,7 +188,7 @@ struct Member: AsyncParsableCommand {
       ]
     }
     let lines = TextTable.lines(
-      [["node", "address", "role", "state", "lag", "zone", "weight"]] + rows, right: [0, 4, 6])
+      [["member", "address", "role", "state", "lag", "zone", "weight"]] + rows, right: [0, 4, 6])
     Output.print(lines.joined(separator: "\n"))
   }
 }

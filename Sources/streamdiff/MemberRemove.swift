@@ -52,14 +52,14 @@ extension Member {
       let alternative = hasToken ? "" : "deny its certificate in each member's roles.conf, or "
       for node in nodes.nodes where !keys.barred.contains(NodeID(node)) {
         if keys.shared.contains(NodeID(node)) {
-          Output.complain("the key of node \(node) stays valid, because a remaining member presents it too")
+          Output.complain("the key of member \(node) stays valid, because a remaining member presents it too")
           continue
         }
         let command = shellCommandLine([
           "streamdiff", "invite", "--revoke", "member-\(node)", "--server", servers,
         ])
         Output.complain(
-          "warning: the group cannot bar the key of node \(node) now: \(alternative)run `\(command)` on the host that has ca.key"
+          "warning: the group cannot bar the key of member \(node) now: \(alternative)run `\(command)` on the host that has ca.key"
         )
       }
     }

@@ -155,6 +155,9 @@ struct Pull: KeyspaceCommand {
       let other = flags.delete ? "--delete" : "--delete-anyway"
       throw ValidationError("--no-delete and \(other) contradict each other")
     }
+    guard !(flags.noDelete && deployment.atomic) else {
+      throw ValidationError("--no-delete would mix versions: omit it, or --atomic")
+    }
     guard !(flags.delete && deployment.atomic) else {
       throw ValidationError(
         "--delete has no effect with --atomic, whose new tree holds only the keyspace's files")
@@ -195,7 +198,7 @@ struct Pull: KeyspaceCommand {
         throw Exit.because(of: error, on: connection, adding: ", or pass --wait TIME")
       }
       let couldWait = flags.follow && deployment.atomic && !deployment.unattended
-      let hint = "; with --unattended, a follower retries after any failure but wrong usage"
+      let hint = "; with --unattended, the pull retries after any failure but wrong usage"
       throw Exit.because(of: error, on: connection, adding: couldWait ? hint : "")
     }
   }

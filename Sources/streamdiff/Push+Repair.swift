@@ -63,7 +63,7 @@ extension Push {
       damaged == 0
       ? "no damage" : "healed \(result.healed) of \(damaged) damaged piece\(damaged == 1 ? "" : "s")"
     if !server.json {
-      Output.print("node \(result.nodeID)   \(address): \(outcome) in \(flags.keyspace.name)")
+      Output.print("member \(result.nodeID)   \(address): \(outcome) in \(flags.keyspace.name)")
     }
     guard result.remaining > 0 else { return }
     Output.complain(

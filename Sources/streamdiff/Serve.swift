@@ -59,13 +59,13 @@ struct Serve: AsyncParsableCommand {
         valueName: "host:port"))
     var listen: String?
 
-    @Option(help: ArgumentHelp("This replica's number in its group, 1 or more.", valueName: "n"))
+    @Option(help: ArgumentHelp("This server's number in its group, 1 or more.", valueName: "n"))
     var nodeID: UInt64?
 
     @Option(
       help: ArgumentHelp(
         """
-        The replicas that form a new group, including this one. Give each the same list and an empty directory. Once \
+        The servers that form a new group, including this one. Give each the same list and an empty directory. Once \
         the group has formed, it stores its own list of members.
         """, valueName: "1=host:port,2=host:port,…"))
     var peers: String?
@@ -73,15 +73,15 @@ struct Serve: AsyncParsableCommand {
     @Flag(
       help: """
         Start with an empty directory, and wait for `streamdiff member add`. Needs a --node-id that the group does not \
-        use. If --peers lists this replica and the group does not exist yet, form it instead. Has no effect once the \
-        replica is a member.
+        use. If --peers lists this server and the group does not exist yet, form it instead. Has no effect once the \
+        server is a member.
         """)
     var join = false
 
     @Option(
       help: ArgumentHelp(
         """
-        Where members and clients find this replica in a new, forced or readdressed group. \
+        Where members and clients find this server in a new, forced or readdressed group. \
         Default: its address in --peers, or --listen.
         """, valueName: "host:port"))
     var advertise: String?
@@ -96,7 +96,7 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
-        After the permanent loss of a quorum, start a new group from this replica alone, which stops the former group on \
+        After the permanent loss of a quorum, start a new group from this member alone, which stops the former group on \
         contact. Choose the survivor whose last log entry has the highest term, and among those the highest index \
         (`streamdiff check`); any other choice can lose committed writes. On a fenced member, give the id of the successor \
         to take its place. Has no effect on later starts.
@@ -111,14 +111,14 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Election timeout. A replica without a leader waits between this time and twice this time.",
+        "Election timeout. A member without a leader waits between this time and twice this time.",
         valueName: "500ms"))
     var election = TimeSpan(RaftTimers().election)
 
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Time after which the replicas of a group that has changed compare their states again.",
+        "Time after which the members of a group that has changed compare their states again.",
         valueName: "10m"))
     var rootInterval = TimeSpan(.seconds(600))
 

@@ -138,7 +138,7 @@ struct Status: AsyncParsableCommand {
   private static func lines(_ status: ServerStatus) -> [String] {
     let leader = status.leader == 0 ? "unknown" : "\(status.leader)"
     var lines = [
-      "node \(status.nodeID)   \(status.role), leader \(leader), term \(status.term), commit \(status.commit), "
+      "member \(status.nodeID)   \(status.role), leader \(leader), term \(status.term), commit \(status.commit), "
         + "applied \(status.applied)\(status.isSyncing ? ", syncing" : "")",
       "version  \(status.version)",
     ]

@@ -5,7 +5,7 @@ import StreamDiffService
 struct TransferLeader: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "transfer-leader",
-    abstract: "Make another replica the leader of its group.",
+    abstract: "Make another member the leader of its group.",
     discussion: """
       Example:
         streamdiff transfer-leader 2
@@ -20,7 +20,7 @@ struct TransferLeader: ClientCommand {
   @Argument(help: "The number of a voter, as `status` lists them.") var node: UInt64
 
   func validate() throws {
-    if node == 0 { throw ValidationError("node 0: numbers begin at 1") }
+    if node == 0 { throw ValidationError("member 0: numbers begin at 1") }
   }
 
   func run(on connection: Connection) async throws {
@@ -31,7 +31,7 @@ struct TransferLeader: ClientCommand {
       if server.json {
         Output.print(JSON.object([("leader", .number(node)), ("times", times?.json ?? .null)]).text)
       } else if let times {
-        Output.print("transferred to node \(node): \(times)")
+        Output.print("transferred to member \(node): \(times)")
       }
     } catch {
       throw Exit.because(of: error, on: connection, json: server.json)

@@ -111,7 +111,7 @@ struct Tune: ClientCommand {
         let reason = ClientFailure(error)
         let outcome = isChange ? "was not tuned" : "did not show its settings"
         Output.complain(
-          "node \(member.nodeID) at \(printable(member.address.utf8)) \(outcome): \(reason.detail)")
+          "member \(member.nodeID) at \(printable(member.address.utf8)) \(outcome): \(reason.detail)")
         entries.append(
           .object([
             ("node_id", .number(member.nodeID)), ("address", .string(member.address)),

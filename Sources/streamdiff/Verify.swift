@@ -7,7 +7,7 @@ struct Verify: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "verify",
     abstract:
-      "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or replicas with each other or their own digests.",
+      "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or members with each other or their own digests.",
     discussion: """
       Examples:
         streamdiff verify ./public site
@@ -24,11 +24,11 @@ struct Verify: NamedCommand {
       With NAME, it compares PATH with the version of that channel, and finds its token as `publish` does. It skips \
       what `publish` leaves out of PATH, or the shared paths of a machine's DEST/current.
 
-      With --group, each replica computes the root of its whole state at the same log entry. The command lists each \
-      root as `equal` to the majority's, `differs` or `unknown`. A replica that differs stops serving and repairs \
+      With --group, each member computes the root of its whole state at the same log entry. The command lists each \
+      root as `equal` to the majority's, `differs` or `unknown`. A member that differs stops serving and repairs \
       itself from the others.
 
-      With --deep, each replica in --server reads everything that it holds, as `serve` does by itself every \
+      With --deep, each server in --server reads everything that it holds, as `serve` does by itself every \
       --scrub-period. The command prints the amount and the speed, and lists what is damaged. A member of a group then \
       repairs itself from the others.
 
@@ -50,7 +50,7 @@ struct Verify: NamedCommand {
   @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
   var path: LocationArgument?
   @Argument(help: ChannelReference.help, transform: ChannelSelection.parse) var selection: ChannelSelection?
-  @Flag(help: "Compare the replicas of the group with each other.") var group = false
+  @Flag(help: "Compare the members of the group with each other.") var group = false
   @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
 

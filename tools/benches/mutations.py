@@ -79,7 +79,7 @@ CORE_MUTATIONS = [
     ),
     (
         "members: a change before an entry of the leader's own term is committed",
-        "RaftCore", 'guard commit >= leadership.first else { return "this replica has just begun to lead" }', "_ = leadership",
+        "RaftCore", 'guard commit >= leadership.first else { return "this member has just begun to lead" }', "_ = leadership",
     ),
     (
         "members: a change before the former one is committed",

@@ -37,14 +37,14 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.member }} is unreachable for at least one member."
+          summary: "Member {{ $labels.member }} is unreachable for at least one member."
           description: Start it or check the network. Remove it if it is lost for good.
       - alert: StreamDiffMemberLagging
         expr: streamdiff_member_lag_seconds > 30 and streamdiff_member_up == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.member }} is more than 30 s behind its leader."
+          summary: "Member {{ $labels.member }} is more than 30 s behind its leader."
           description: Check its disk, and its link with streamdiff status --sessions.
       - alert: StreamDiffSlowCommits
         expr: consensus_commit_latency_99 > 0.5

@@ -81,8 +81,8 @@ public struct GroupOutlook: Sendable {
     let missing = peers.filter { after.isVoter($0.id) && !counts($0) }
     let unknown = after.voters.filter { id in id != leader && !peers.contains { $0.id == id } }
     let names =
-      missing.map { "node \($0.id.rawValue) (\($0.condition(now: now).rawValue))" }
-      + unknown.map { "node \($0.rawValue)" }
+      missing.map { "member \($0.id.rawValue) (\($0.condition(now: now).rawValue))" }
+      + unknown.map { "member \($0.rawValue)" }
     throw MemberRefusal(
       .unsafe, "too few healthy voters would remain for a quorum: \(names.joined(separator: ", "))")
   }

@@ -102,7 +102,7 @@ extension GroupMembers {
     var found: [GroupMember] = []
     for node in nodes {
       guard let member = self[node] else {
-        throw MemberRefusal(.invalid, "node \(node.rawValue) is no member of this group")
+        throw MemberRefusal(.invalid, "this group has no member \(node.rawValue)")
       }
       found.append(member)
     }
@@ -118,7 +118,7 @@ extension GroupMembers {
         all[position].address = member.address
         continue
       }
-      let node = "node \(member.node.rawValue)"
+      let node = "member \(member.node.rawValue)"
       if let known = all.first(where: { $0.node == member.node }) {
         throw MemberRefusal(
           .invalid,
@@ -127,7 +127,8 @@ extension GroupMembers {
       }
       if let known = all.first(where: { $0.directory == member.directory || $0.address == member.address }) {
         throw MemberRefusal(
-          .invalid, "\(member.address) (directory \(member.directory)) is node \(known.node.rawValue) already"
+          .invalid,
+          "\(member.address) (directory \(member.directory)) is member \(known.node.rawValue) already"
         )
       }
       member.role = .learner

@@ -269,8 +269,8 @@ extension RaftCore {
   /// One change at a time; and none before an entry of the own term is committed, since an earlier leader's change might
   /// otherwise come back beside it.
   private var obstacleToChange: String? {
-    guard let leadership, !holdsWrites else { return "this replica does not lead, or hands over" }
-    guard commit >= leadership.first else { return "this replica has just begun to lead" }
+    guard let leadership, !holdsWrites else { return "this member does not lead, or hands over" }
+    guard commit >= leadership.first else { return "this member has just begun to lead" }
     return lists.last <= commit ? nil : "another change of the members is under way"
   }
 

@@ -58,7 +58,7 @@ final class ApplyWorker {
         error.isPackDamage ? "the log cannot be replayed" : "the log is ahead of this release", error,
         retries: error.isPackDamage)
     case .finished:
-      trees.close(status.failure ?? ReplicaError(.unavailable, "the replica has stopped"))
+      trees.close(status.failure ?? ReplicaError(.unavailable, "the server has stopped"))
       return .ended
     case nil: return .idle(until: waiting?.retry)
     }
@@ -218,7 +218,7 @@ final class ApplyWorker {
   private func skip(_ entries: ArraySlice<CommittedEntry>) {
     guard let last = entries.last else { return }
     let uncertain = ReplicaError(
-      .uncertain, (status.halt ?? status.failure)?.detail ?? "the replica has stopped")
+      .uncertain, (status.halt ?? status.failure)?.detail ?? "the server has stopped")
     for entry in entries {
       // An earlier process or another member may have applied it, and served the result.
       if entry.completion == nil || !store.isOnlyCopy { unapplied.note(entry.command) }

@@ -74,9 +74,9 @@ public final class ReplicaCounters: Sendable {
       .counter("copies_advised", "Times that this leader chose a repair instead of sending the log."),
       advisedCopies.value)
     report.add(
-      .counter("leader_changes", "Terms in which this replica has seen a leader."), leaderChanges.value)
+      .counter("leader_changes", "Terms in which this member has seen a leader."), leaderChanges.value)
     report.add(
-      .counter("leadership_transfers", "Completed leadership transfers away from this replica."),
+      .counter("leadership_transfers", "Completed leadership transfers away from this member."),
       transfers.value)
     report.add(.counter("sessions_opened", "Write sessions opened or resumed."), openedSessions.value)
     report.add(.counter("sessions_forgotten", "Write sessions removed."), forgottenSessions.value)

@@ -131,10 +131,10 @@ package final class ReplicaStatus: Sendable {
   func refusalOfData(_ disk: ReplicaError?, now: Duration) -> ReplicaError? {
     guard !peers.isEmpty else { return disk }
     guard let unable = outlook(now: now).withoutRoom(ownRoom: disk == nil) else {
-      return disk.map { ReplicaError(.unavailable, "this replica hands its leadership over: \($0.detail)") }
+      return disk.map { ReplicaError(.unavailable, "this member hands its leadership over: \($0.detail)") }
     }
     let reasons = unable.map { peer in
-      "node \(peer.id.rawValue) \(peer.isLeftBehind ? "needs a copy" : peer.hasRoom ? "does not answer" : "has no room")"
+      "member \(peer.id.rawValue) \(peer.isLeftBehind ? "needs a copy" : peer.hasRoom ? "does not answer" : "has no room")"
     }
     // Who is silent or gets a copy may take data in a moment; space does not come back by itself.
     return ReplicaError(
@@ -150,25 +150,26 @@ package final class ReplicaStatus: Sendable {
       guard let address = addressedMembers?[raft.leader]?.address else {
         // It is no member any more, or this replica has not heard of it yet.
         return ReplicaError(
-          .unavailable, "node \(raft.leader.rawValue) leads, and this replica does not know where: try again")
+          .unavailable, "member \(raft.leader.rawValue) leads, and this member does not know where: try again"
+        )
       }
-      var error = ReplicaError(.notLeader, "node \(raft.leader.rawValue) leads, not this replica")
+      var error = ReplicaError(.notLeader, "member \(raft.leader.rawValue) leads, not this one")
       error.leader = address
       error.group = members.map { "\($0.group)" }
       return error
     }
     if raft.role != .leader {
-      let missing = disconnectedMembers.map { "node \($0.rawValue)" }.joined(separator: ", ")
-      let reason = missing.isEmpty ? "" : "; this replica does not reach \(missing)"
+      let missing = disconnectedMembers.map { "member \($0.rawValue)" }.joined(separator: ", ")
+      let reason = missing.isEmpty ? "" : "; this member does not reach \(missing)"
       return ReplicaError(.unavailable, "the group has no leader now: try again\(reason)")
     }
-    let behind = peers.filter { $0.isVoter && $0.match < raft.lastIndex }.map { "node \($0.id.rawValue)" }
+    let behind = peers.filter { $0.isVoter && $0.match < raft.lastIndex }.map { "member \($0.id.rawValue)" }
     let cause =
       raft.commit < raft.lastIndex && !behind.isEmpty
       ? "; a quorum has to catch up first (behind: \(behind.joined(separator: ", ")))" : ""
     return ReplicaError(
       .unavailable,
-      "this replica does not lead yet: it has applied \(applied.rawValue) of \(raft.lastIndex.rawValue) log entries\(cause)"
+      "this member does not lead yet: it has applied \(applied.rawValue) of \(raft.lastIndex.rawValue) log entries\(cause)"
     )
   }
 
@@ -200,7 +201,7 @@ package final class ReplicaStatus: Sendable {
   /// Ends the replica. The first failure counts; later ones follow from it.
   /// - Parameter cause: the error that `doing` met.
   func fail(_ doing: String, _ cause: any Error) {
-    var error = ReplicaError(.unavailable, "this replica has stopped serving: \(doing): \(cause)")
+    var error = ReplicaError(.unavailable, "this member has stopped serving: \(doing): \(cause)")
     error.isDamage = (cause as? StorageError)?.code == .damaged
     let listeners: [@Sendable (ReplicaError) -> Void]? = content.withLock { state in
       guard state.failure == nil else { return nil }
@@ -236,7 +237,7 @@ package final class ReplicaStatus: Sendable {
       case .damaged:
         "restore the state from a copy, or fill an empty directory; `streamdiff check` on the stopped server names "
           + "all that is damaged"
-      case .newerFormat: "start this replica with that release"
+      case .newerFormat: "start this server with that release"
       default: "start again when the disk is healed"
       }
     if retries, !cause.provesLoss { remedy = "writes resume when the read succeeds; if it cannot, " + remedy }
@@ -260,7 +261,7 @@ package final class ReplicaStatus: Sendable {
     guard repair.request(reopening) else { return false }
     content.withLock { state in
       guard let former = state.halt else { return }
-      state.halt = ReplicaError(.unavailable, "this replica opens again to resume writes: try again")
+      state.halt = ReplicaError(.unavailable, "this member opens again to resume writes: try again")
       state.halt?.isDamage = former.isDamage
     }
     state.update { _ in }
@@ -292,7 +293,7 @@ package final class ReplicaStatus: Sendable {
   func noteChoice(of member: NodeID, log: UInt64, difference: UInt64, isCopy: Bool) {
     if isCopy { counters.advisedCopies.add(1) }
     logger.notice(
-      "node \(member.rawValue) lags: \(isCopy ? "it is to take what differs" : "it receives the log")",
+      "member \(member.rawValue) lags: \(isCopy ? "it is to take what differs" : "it receives the log")",
       metadata: ["log bytes": "\(log)", "estimated difference": "\(difference)"])
   }
 

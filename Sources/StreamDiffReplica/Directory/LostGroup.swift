@@ -47,7 +47,7 @@ package enum LostGroup {
     }
     guard log.lastIndex > .zero else {
       throw StorageError(
-        .foreign, path: directory.path, "this replica has nothing of the group yet: choose another survivor")
+        .foreign, path: directory.path, "this member has nothing of the group yet: choose another survivor")
     }
     try checkSurvivor(log, directory, configuration)
     let membership = FormerMembership(group: group, address: member.address)
@@ -93,7 +93,7 @@ package enum LostGroup {
     if let obstacle {
       throw StorageError(
         .foreign, path: directory.path,
-        "this replica needs a copy of the group's state, because \(obstacle): choose another survivor")
+        "this member needs a copy of the group's state, because \(obstacle): choose another survivor")
     }
     let store = try ReplicaRecovery.openState(beside: log, directory, configuration)
     defer { try? store.close() }

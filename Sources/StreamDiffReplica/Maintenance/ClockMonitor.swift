@@ -59,7 +59,7 @@ package final class ClockMonitor: Sendable {
     }
     guard isDue else { return nil }
     logger.warning(
-      "transferring leadership to node \(successor.rawValue): this member's clock disagrees with the majority's"
+      "transferring leadership to member \(successor.rawValue): this member's clock disagrees with the majority's"
     )
     return successor
   }

@@ -222,7 +222,7 @@ final class CompactionWorker {
     endPacksOfLog()
     guard let files = StateFiles(of: store) else { return nil }
     guard flush.hasReplayed else {
-      return ReplicaError(.unavailable, "this replica is replaying its log: try again")
+      return ReplicaError(.unavailable, "this server is replaying its log: try again")
     }
     releaseMarks(now)
     findGarbage(files)

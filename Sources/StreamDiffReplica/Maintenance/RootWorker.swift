@@ -185,7 +185,7 @@ final class RootWorker {
       .diverged,
       ReplicaError(
         .unavailable,
-        "the state of this replica differs from what its group agreed on at entry \(root.entry.index.rawValue): it "
-          + "answers nobody until a copy of another replica has taken its place"))
+        "the state of this member differs from what its group agreed on at entry \(root.entry.index.rawValue): it "
+          + "answers nobody until a copy of another member has taken its place"))
   }
 }

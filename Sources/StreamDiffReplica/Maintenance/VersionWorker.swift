@@ -104,7 +104,7 @@ final class VersionWorker {
         isWaiting = false
         if let failure { delay(name, after: failure, now: now) } else { enqueue(name) }
       case .closed:
-        let reason = ReplicaError(.unavailable, "the replica is going down")
+        let reason = ReplicaError(.unavailable, "the server is going down")
         for name in store.versionedNames + queue + delayed { report(reason, for: name) }
         isClosed = true
         return .ended

@@ -39,7 +39,7 @@ struct DamageResponse {
     guard case .found(let error) = damage else { return nil }
     return ReplicaError(
       .unavailable,
-      "the state of this replica is damaged: it answers nobody until a copy of another replica has taken its place: \(error)"
+      "the state of this member is damaged: it answers nobody until a copy of another member has taken its place: \(error)"
     )
   }
 }

@@ -15,7 +15,7 @@ struct LeadershipHandover {
     guard raft.transfer(to: request.target, roundTrip: request.roundTrip, now: now) else {
       let reason =
         raft.status.role == .leader
-        ? ReplicaError(.unavailable, "leadership cannot go to node \(request.target.rawValue) now")
+        ? ReplicaError(.unavailable, "leadership cannot go to member \(request.target.rawValue) now")
         : status.noLeader
       return request.completion(reason)
     }
@@ -41,7 +41,7 @@ struct LeadershipHandover {
     request.completion(
       delay.map {
         ReplicaError(
-          .unavailable, "node \(request.target.rawValue) did not \($0) in time: this replica still leads")
+          .unavailable, "member \(request.target.rawValue) did not \($0) in time: this member still leads")
       })
   }
 

@@ -241,9 +241,9 @@ final class Node {
     if let (entry, leader) = raft.lostCommit {
       let error = StorageError(
         .damaged,
-        "node \(leader.rawValue) leads without entry \(entry.index.rawValue) of term \(entry.term.rawValue), which was "
+        "member \(leader.rawValue) leads without entry \(entry.index.rawValue) of term \(entry.term.rawValue), which was "
           + "committed. Some member has lost what it promised: an older copy of its directory may have been put back. "
-          + "Keep all directories, and find out which replicas hold what is missing")
+          + "Keep all directories, and find out which members hold what is missing")
       status.fail("its group has lost entries", error)
       throw error
     }
@@ -253,7 +253,7 @@ final class Node {
           cause: .leftBehind,
           reason: ReplicaError(
             .unavailable,
-            "the logs of its group no longer have what this replica lacks, or a copy is cheaper: it answers nobody until what "
+            "the logs of its group no longer have what this member lacks, or a copy is cheaper: it answers nobody until what "
               + "differs from another one's state has arrived")))
     }
     raft.tick(now: now)
@@ -384,7 +384,7 @@ final class Node {
     termStart = nil
     clock.stop()
     feed.loseProposals(
-      ReplicaError(.uncertain, "this replica lost its leadership before the write was committed"))
+      ReplicaError(.uncertain, "this member lost its leadership before the write was committed"))
   }
 
   // MARK: The end
@@ -400,7 +400,7 @@ final class Node {
 
   private func end() {
     clock.stop()
-    let reason = ReplicaError(.uncertain, "the replica has stopped")
+    let reason = ReplicaError(.uncertain, "the server has stopped")
     feed.loseProposals(reason)
     leave(reason)
     log.disk.close()

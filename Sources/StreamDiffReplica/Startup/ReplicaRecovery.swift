@@ -39,7 +39,7 @@ struct ReplicaRecovery {
         throw StorageError(
           .damaged, path: directory.logPath,
           "entry \(copy.base.index.rawValue) of term \(term.rawValue), which was committed, is another one in a copy of the "
-            + "group's state: some member has lost what it promised. Keep all directories, and find out which replicas hold what "
+            + "group's state: some member has lost what it promised. Keep all directories, and find out which members hold what "
             + "is missing")
       }
       // The copy has packs, and may have a level whose entry this log never had.
@@ -81,7 +81,7 @@ struct ReplicaRecovery {
     record.condition = .whole
     try log.begin(with: record)
     logger.warning(
-      "no other member can repair this replica, so it serves again; `streamdiff status` names its damage")
+      "no other member can repair this one, so it serves again; `streamdiff status` names its damage")
     return nil
   }
 

@@ -42,7 +42,7 @@ extension SteppedReplica {
     guard !lacking.isEmpty else { return nil }
     let missing = links.missing
     let names = lacking.map {
-      "node \($0.node.rawValue) (\(missing.contains($0.node) ? "unreachable" : $0.address))"
+      "member \($0.node.rawValue) (\(missing.contains($0.node) ? "unreachable" : $0.address))"
     }
     let remedy = "upgrade and start, or remove, " + names.joined(separator: ", ")
     return ReplicaError(.unavailable, "this needs feature level \(level.rawValue) on all members: \(remedy)")

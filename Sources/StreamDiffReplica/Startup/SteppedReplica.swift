@@ -211,7 +211,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
         cause,
         ReplicaError(
           .unavailable,
-          "the state of this replica cannot be trusted: it answers nobody until a copy of another replica has "
+          "the state of this member cannot be trusted: it answers nobody until a copy of another member has "
             + "taken its place"))
     }
   }
@@ -250,7 +250,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   /// Answers what came after the node failed.
   private func refuseProposals() {
-    let reason = status.failure ?? ReplicaError(.unavailable, "the replica has stopped")
+    let reason = status.failure ?? ReplicaError(.unavailable, "the server has stopped")
     inbox.close(reason)
     guard let events = inbox.take(proposals: true, awaitsProgress: false) else { return }
     for proposal in events.proposals { proposal.completion(.failure(reason)) }

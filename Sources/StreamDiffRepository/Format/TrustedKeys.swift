@@ -40,7 +40,9 @@ package enum TrustedKeys {
     var bytes: [UInt8] = []
     // Files that were joined may each have had a byte order mark.
     for line in text.filter({ $0 < 0x80 }).split(separator: UInt8(ascii: "\n")) {
-      bytes += line.prefix { $0 != UInt8(ascii: "#") }.filter { $0 != UInt8(ascii: ",") }
+      // A key that was pasted into YAML may be indented, which PEM does not allow.
+      let content = line.drop { $0 == UInt8(ascii: " ") || $0 == UInt8(ascii: "\t") }
+      bytes += content.prefix { $0 != UInt8(ascii: "#") }.filter { $0 != UInt8(ascii: ",") }
       bytes.append(UInt8(ascii: "\n"))
     }
     let starts = bytes.indices.filter {

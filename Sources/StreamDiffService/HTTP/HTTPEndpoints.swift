@@ -84,7 +84,7 @@ struct HTTPEndpoints: Sendable {
     var report = sources.report(on: nil)
     report.add(ReplicaMetrics.hasLeader, false)
     report.alarm(
-      .critical, waiting() ?? "the replica is not open",
+      .critical, waiting() ?? "the server is not open",
       remedy:
         "If this lasts, start all members in `--peers`, or add a joining server with `streamdiff member add`."
     )

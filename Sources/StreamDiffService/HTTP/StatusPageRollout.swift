@@ -86,7 +86,7 @@ extension StatusPage {
     }
 
     function release({ name, number, version, move, batches }, now) {
-      if (!number) return element("div.release.absent", name === null ? "This keyspace has no versions." : "No version has this tag.");
+      if (!number) return element("div.release.absent", name === null ? "This keyspace has no versions." : "This channel has no version.");
       const event = (action, { time, author }, reason) => element("p.muted", `${action} `, ago(time, now),
         author ? [" by ", element("bdi", author)] : [], reason ? clipped("span", reason) : []);
       // A push that moves the tag records its own writer and message for the move.
@@ -195,7 +195,7 @@ extension StatusPage {
         machine.problem === "stalled" && `No progress for ${age(machine.standstill_seconds)}`,
         state !== "silent" ? delay() : machine.ended ? `Ended cleanly ${age(machine.age_seconds)} ago` : `No report for ${age(machine.age_seconds)}`,
         failure && failed(failure), health(), machine.stopped && "The machine has stopped deploying",
-        machine.name_shared && "Several followers share this name",
+        machine.name_shared && "Several processes share this name",
         machine.certificate_expiring && `Certificate ${machine.certificate_expiry < now ? "expired" : "expires"} ${dateTime(machine.certificate_expiry)}`,
       ].filter(Boolean).map(each => clipped("p.message", each));
     }

@@ -24,7 +24,7 @@ extension StatusPage {
     let answers, lastAnswer = new Date();
 
     function show(status, fleet) {
-      const identity = status.members.length > 1 ? `node ${status.node_id} · ${status.role} · term ${status.term}`
+      const identity = status.members.length > 1 ? `member ${status.node_id} · ${status.role} · term ${status.term}`
         : status.role === "leader" ? status.members[0]?.address ?? "single server" : status.role;
       patch(document.getElementById("identity"), [new Text(`${identity} · version ${status.version}`)]);
       patch(main, [rolloutPart(status, fleet), versionsPart(status, fleet), serverPart(status, fleet)].flat());

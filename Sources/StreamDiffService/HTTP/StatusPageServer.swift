@@ -34,7 +34,7 @@ extension StatusPage {
         const lag = entries => entries ? `${duration(member.lag_seconds)} · ${count(entries)} ${entries > 1 ? "entries" : "entry"}` : "none";
         const agreement = member.agreement == null || member.unreachable ? "unknown" : member.agreement === "agrees" ? "ok" : "critical";
         return [
-          element("b", `Node ${member.node_id}`), member.address, member.role, memberState(member, status),
+          element("b", `Member ${member.node_id}`), member.address, member.role, memberState(member, status),
           known(leads ? member.lag : null, lag),
           isSelf ? element("span.muted", "this server") : known(member.contact_ms, each => `${duration(each / 1000)} ago`),
           badge(agreement, member.agreement ?? "unknown"),
@@ -78,7 +78,7 @@ extension StatusPage {
       const key = `${session.number}/${session.peer}`, total = session.bytes_sent + session.bytes_received;
       const isReplication = session.keyspace === "(raft)";
       const member = status.members.find(each => each.address === session.peer);
-      const name = author ?? machine ?? (member ? `Node ${member.node_id}` : session.peer);
+      const name = author ?? machine ?? (member ? `Member ${member.node_id}` : session.peer);
       const action = isReplication ? "Replication" : `${session.sending ? "Downloading" : "Uploading"} ${session.keyspace}`;
       // `bytes_sent` includes what still waits in the server's queues.
       const speed = session.sending && delivered_bytes != null ? rate(`${key}/delivered`, delivered_bytes, STALL_SECONDS)

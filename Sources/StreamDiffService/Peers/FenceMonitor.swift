@@ -141,7 +141,7 @@ final class FenceMonitor: Sendable {
       let now = fence.now
       let connected = network.controlLinks.filter { now - $0.lastHeard < Self.recently }.map(\.key.node)
       let answer = fence.update { $0?.answer(to: caller, as: network.node, connected: connected, now: now) }
-      guard let answer else { return call.fail(GRPCStatus(.unavailable, "this replica has no group yet")) }
+      guard let answer else { return call.fail(GRPCStatus(.unavailable, "this member has no group yet")) }
       call.respond(SuccessionResponse(answer).encode())
     } catch {
       call.fail(GRPCStatus(error))
@@ -216,7 +216,7 @@ extension MemberFence {
   /// `nil` unless the member is fenced.
   func alarm(on replica: Replica?, as node: NodeID) -> Alarm? {
     guard let successor else { return nil }
-    var problem = "node \(node.rawValue) is fenced: group \(group) is superseded by \(successor.location)"
+    var problem = "member \(node.rawValue) is fenced: group \(group) is superseded by \(successor.location)"
     if let replica {
       let epochs = replica.store.history.epochs
       let count = succession.entries(onlyIn: group, last: replica.raft.lastIndex, epochs: epochs)

@@ -229,7 +229,7 @@ final class GroupPeers: Sendable {
   }
 
   private func log(_ refusal: PeerRefusal, by sender: NodeID) {
-    if isFirst(refusal) { logger.error("node \(sender.rawValue) refuses this replica: \(refusal)") }
+    if isFirst(refusal) { logger.error("member \(sender.rawValue) refuses this server: \(refusal)") }
   }
 
   private func refused(_ refusal: PeerRefusal, by sender: NodeID) {

@@ -30,12 +30,12 @@ final class LoneServer: Sendable {
   private func answer(_ stream: ServerStream) async throws {
     guard let bytes = try await stream.next() else { return }
     guard case .hello(let hello, _)? = try? PeerMessage(decoding: bytes) else {
-      throw GRPCStatus(.invalidArgument, "a replica says hello first")
+      throw GRPCStatus(.invalidArgument, "a member says hello first")
     }
     if let group = hello.group, let member = group[hello.callee] {
       let refusal = PeerRefusal(
         .foreign,
-        "group \(group.group) takes this server for its node \(member.node.rawValue), which is directory \(member.directory), and this "
+        "group \(group.group) takes this server for its member \(member.node.rawValue), which is directory \(member.directory), and this "
           + "one is another: put the member's files back, or remove it from the group and use another address"
       )
       if replica.wasNew { fail(refusal) }

@@ -59,7 +59,7 @@ final class MemberAddresses: Sendable {
     let listed = configuration.peers.first { $0.node == network.node && $0.address != stored }
     guard let address = listed?.address ?? (listener.isWildcard ? nil : "\(listener)") else {
       return logger.warning(
-        "the new group keeps the address \(stored); if that is not this replica, restart it with --readdress --advertise HOST:PORT"
+        "the new group keeps the address \(stored); if that is not this member, restart it with --readdress --advertise HOST:PORT"
       )
     }
     network.addressOverride = AddressOverride(
@@ -77,9 +77,9 @@ final class MemberAddresses: Sendable {
     // A group that has still to form learns the address that this replica gives.
     let known = isFormed ? listed : advertised ?? listed
     if let advertised, advertised != ServerAddress(known)?.description {
-      logger.warning("--advertise has no effect: the group knows this replica as \(known)\(remedy)")
+      logger.warning("--advertise has no effect: the group knows this member as \(known)\(remedy)")
     } else if !known.isEmpty, ServerAddress(known)?.port != port {
-      logger.warning("this replica listens on port \(port), and its group sends others to \(known)\(remedy)")
+      logger.warning("this member listens on port \(port), and its group sends others to \(known)\(remedy)")
     }
     guard !configuration.peers.isEmpty, Set(configuration.peers) != Set(addresses) else { return }
     let hasMoved = configuration.peers.contains { peer in

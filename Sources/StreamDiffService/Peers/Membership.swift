@@ -70,7 +70,7 @@ struct Membership: Sendable {
         plan?.separation == nil
         ? "it stops the former group on contact: members that reach it are fenced"
         : "it and the former members refuse each other"
-      logger.critical("this replica has given up group \(lost) and is group \(group.group) alone; \(effect)")
+      logger.critical("this member has given up group \(lost) and is group \(group.group) alone; \(effect)")
       if let reason = plan?.separation {
         let advice = "Unless that is lost, let no address in the tokens lead to this host"
         logger.warning(
@@ -265,9 +265,10 @@ struct Membership: Sendable {
           if configuration.joins, found.node == member.node { peers.identified(found) }
           if found.node == member.node, found.directory == member.directory { break }
           peers.note(
-            "\(member.address) is node \(found.node.rawValue), not \(member.node.rawValue): correct --peers")
+            "\(member.address) is member \(found.node.rawValue), not \(member.node.rawValue): correct --peers"
+          )
         } catch {
-          peers.note("node \(member.node.rawValue) does not answer at \(member.address): \(error)")
+          peers.note("member \(member.node.rawValue) does not answer at \(member.address): \(error)")
         }
         try await Task.sleep(for: .milliseconds(500))
       }

@@ -24,7 +24,7 @@ extension PeerNetwork {
 
   /// Connects, and returns or throws when the connection is over.
   func connect(to peer: PeerAddress, _ lane: PeerLane) async throws {
-    guard !handlers.isFenced() else { throw GRPCStatus(.unavailable, "this replica is fenced") }
+    guard !handlers.isFenced() else { throw GRPCStatus(.unavailable, "this member is fenced") }
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
@@ -41,7 +41,7 @@ extension PeerNetwork {
       }
       guard hello.node == peer.node else {
         throw GRPCStatus(
-          .failedPrecondition, "\(address) is node \(hello.node.rawValue), not \(peer.node.rawValue)")
+          .failedPrecondition, "\(address) is member \(hello.node.rawValue), not \(peer.node.rawValue)")
       }
       try await exchange(on: stream, with: hello, key: client.serverCertificate?.keyID, after: own, lane)
     }
@@ -87,7 +87,7 @@ extension PeerNetwork {
     let message = try PeerMessage(decoding: bytes)
     if case .refusal(let refusal) = message { throw refusal }
     guard case .hello(let hello, let lane) = message else {
-      throw WireError(.malformed, "a replica says hello first")
+      throw WireError(.malformed, "a member says hello first")
     }
     return (hello, lane)
   }
@@ -145,28 +145,28 @@ extension PeerNetwork {
   }
 
   private func address(of hello: PeerHello) -> String {
-    state.withLock { $0.peers.first { $0.node == hello.node }?.address } ?? "node \(hello.node.rawValue)"
+    state.withLock { $0.peers.first { $0.node == hello.node }?.address } ?? "member \(hello.node.rawValue)"
   }
 
   /// - Returns: whether it is a member.
   /// - Throws: `PeerRefusal`, or `CancellationError`.
   private func judge(_ hello: PeerHello) async throws -> Bool {
     guard hello.node != node else {
-      throw PeerRefusal(.foreign, "node \(node.rawValue) is another replica: --node-id has to differ")
+      throw PeerRefusal(.foreign, "member \(node.rawValue) is another server: --node-id has to differ")
     }
     let other = try await otherProcess(than: hello)
     if let other, other.directory == hello.directory {
       // Nobody remembers what it says of the directory: the original may have lost what was copied before its sync.
       throw PeerRefusal(
         .copied,
-        "node \(node.rawValue) still hears another process of data directory \(hello.directory): a copy cannot run "
+        "member \(node.rawValue) still hears another process of data directory \(hello.directory): a copy cannot run "
           + "beside its original")
     }
     let isMember = try handlers.admit(hello)
     if let other {
       throw PeerRefusal(
         .foreign,
-        "node \(node.rawValue) hears another replica with node id \(hello.node.rawValue), whose data directory is "
+        "member \(node.rawValue) hears another server with --node-id \(hello.node.rawValue), whose data directory is "
           + "\(other.directory), not \(hello.directory): --node-id has to differ")
     }
     return isMember

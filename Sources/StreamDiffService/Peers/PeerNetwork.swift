@@ -98,7 +98,7 @@ public final class PeerNetwork: PeerLinks {
       return (tasks, state.links.values.filter { link in !others.contains { $0.node == link.key.node } })
     }
     for task in tasks { task.cancel() }
-    for link in links { end(link, "node \(link.key.node.rawValue) is no peer any more") }
+    for link in links { end(link, "member \(link.key.node.rawValue) has left the group") }
   }
 
   /// Ends all connections, and makes new ones: replicas greet each other again after `ownHello` has changed, or what `admit`
@@ -116,7 +116,7 @@ public final class PeerNetwork: PeerLinks {
       return tasks
     }
     for task in tasks { task.cancel() }
-    for link in state.withLock({ Array($0.links.values) }) { end(link, "this replica stops") }
+    for link in state.withLock({ Array($0.links.values) }) { end(link, "this member stops") }
     for task in tasks { await task.value }
   }
 

@@ -155,7 +155,7 @@ final class ZoneMonitor: Sendable {
       } else {
         "this member cannot reach the store of a migration"
       }
-    logger.notice("transferring leadership to node \(successor.rawValue): \(reason)")
+    logger.notice("transferring leadership to member \(successor.rawValue): \(reason)")
     replica.transferLeadership(to: successor) { [self] failure in
       state.withLock { $0.placement.transferEnded(now: network.now) }
       if let failure { logger.warning("\(failure.detail)") }

@@ -77,7 +77,7 @@ extension Replica {
   func marked(_ mark: LogIndex) throws -> MarkedViews.Marked {
     if let withdrawal { throw withdrawal }
     guard let marked = find(mark) else {
-      throw GRPCStatus(.failedPrecondition, "this replica does not keep the state at entry \(mark.rawValue)")
+      throw GRPCStatus(.failedPrecondition, "this member does not keep the state at entry \(mark.rawValue)")
     }
     return marked
   }

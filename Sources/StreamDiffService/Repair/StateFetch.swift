@@ -100,7 +100,7 @@ final class StateFetch: Sendable {
     guard let known = replica.members,
       let sources = RepairSources(
         for: raft.id, leader: raft.leader, known: known, announced: network.memberLists)
-    else { throw ClientFailure(.unreachable, "no other replica leads the group") }
+    else { throw ClientFailure(.unreachable, "no other member leads the group") }
     return sources
   }
 
@@ -118,7 +118,7 @@ final class StateFetch: Sendable {
     state.withLock { [attempt] in $0.attempt = attempt }
     let copy = try await attempt.run(leader: sources.leader, others: sources.others, dialer: dialer)
     logger.notice(
-      "a whole copy of the group's state takes the place of this replica's own",
+      "a whole copy of the group's state takes the place of this member's own",
       metadata: [
         "entry": "\(copy.target.root.entry.index.rawValue)", "changes": "\(copy.changes)",
         "bytes received": "\(copy.received)", "bytes sent": "\(copy.sent)",

@@ -184,7 +184,7 @@ public final class Replica: Sendable {
   var stallRefusal: ReplicaError? {
     guard let stalled = stalledStatus else { return nil }
     guard stalled.leader == .none else { return status.refusalToLead(in: stalled) }
-    return ReplicaError(.unavailable, "the disk of this replica does not respond: try another member")
+    return ReplicaError(.unavailable, "the disk of this server does not respond: try another member")
   }
 
   /// Calls `body` when this replica leads: at once, on this thread, if it does now.
@@ -406,7 +406,7 @@ public final class Replica: Sendable {
     guard !threads.isEmpty else { return }
     watches.close()
     patches.stop()
-    parts.finish(ReplicaError(.unavailable, "the replica is going down"))
+    parts.finish(ReplicaError(.unavailable, "the server is going down"))
     for thread in threads { thread.join() }
     try parts.close()
   }
@@ -414,6 +414,6 @@ public final class Replica: Sendable {
   /// Without `stop` the threads still end; the next start replays what they had not finished.
   deinit {
     patches.close()
-    parts.finish(ReplicaError(.unavailable, "the replica is gone"))
+    parts.finish(ReplicaError(.unavailable, "the server is gone"))
   }
 }

@@ -43,7 +43,7 @@ final class ReplicaWatch {
   /// Rounded up by the hub's ticks.
   private static let progressInterval = Duration.milliseconds(900)
   private static let stopped = GRPCStatus(
-    .unavailable, "the replica has stopped: resume the watch on another member")
+    .unavailable, "the server has stopped: resume the watch on another member")
 
   /// Whether progress is reported after every applied batch, in addition to the periodic reports.
   var reportsEveryIndex = true

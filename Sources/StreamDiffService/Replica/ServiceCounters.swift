@@ -36,7 +36,7 @@ public final class ServiceCounters: Sendable {
     for (method, count) in calls {
       report.add(.counter("requests_ok_\(method)", "Successful \(method) calls."), count.value)
     }
-    report.add(.counter("copies_taken", "Completed repairs of this replica."), copies.value)
+    report.add(.counter("copies_taken", "Completed repairs of this member."), copies.value)
     report.add(.counter("copy_bytes", "Traffic of completed repairs, in both directions."), copyBytes.value)
     report.add(.counter("transfers_queued", "Transfers that had to wait for a slot."), queuedTransfers.value)
     report.add(.counter("watch_events", "Events sent to watchers."), watchEvents.value)

@@ -24,7 +24,7 @@ struct GroupLog {
     let now = replica.now
     findSilent(on: replica, raft, now: now)
     func name(_ node: NodeID) -> String {
-      "node \(node.rawValue)" + (group[node].map { " at \(printable($0.address.utf8))" } ?? "")
+      "member \(node.rawValue)" + (group[node].map { " at \(printable($0.address.utf8))" } ?? "")
     }
     let events = watch.observe(
       leader: raft.leader, term: raft.term, members: Set(group.members.map(\.node)),
@@ -32,7 +32,7 @@ struct GroupLog {
     for event in events {
       switch event {
       case .leader(raft.id, let term):
-        logger.notice("this replica, node \(raft.id.rawValue), was elected leader in term \(term.rawValue)")
+        logger.notice("this server, member \(raft.id.rawValue), was elected leader in term \(term.rawValue)")
       case .leader(let node, let term):
         logger.notice("\(name(node)) was elected leader in term \(term.rawValue)")
       case .lost(let node): logger.warning("lost contact with \(name(node))")

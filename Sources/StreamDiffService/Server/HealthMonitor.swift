@@ -97,7 +97,7 @@ final class HealthMonitor: Sendable {
     if replica.isStalled != state.isStalled {
       state.isStalled.toggle()
       if state.isStalled {
-        logger.error("the disk of the log does not respond: this replica cannot lead or accept entries")
+        logger.error("the disk of the log does not respond: this server cannot lead or accept entries")
       } else {
         logger.notice("the disk of the log responds again")
       }
@@ -111,7 +111,7 @@ final class HealthMonitor: Sendable {
     let now = replica.now
     switch state.quorum.observe(contact: raft.role == .leader ? now : replica.lastHeartbeat, now: now) {
     case .lost:
-      let missing = replica.disconnectedMembers.map { "node \($0.rawValue)" }.joined(separator: ", ")
+      let missing = replica.disconnectedMembers.map { "member \($0.rawValue)" }.joined(separator: ", ")
       logger.warning(
         "lost the quorum: no leader is in contact\(missing.isEmpty ? "" : "; cannot reach \(missing)")")
     case .regained: logger.notice("regained the quorum in term \(raft.term.rawValue)")

@@ -131,7 +131,7 @@ final class ReplicaSupervisor: Sendable {
   ) {
     if let replica, let membership { return (replica, membership.network) }
     guard case .add(let others) = request else {
-      throw MemberRefusal(.invalid, "this replica is alone: `member add` comes first")
+      throw MemberRefusal(.invalid, "this server is alone: `member add` comes first")
     }
     guard
       state.withLock({ state in
@@ -161,7 +161,7 @@ final class ReplicaSupervisor: Sendable {
   /// Has a halted replica opened again without the keyspace whose damage has stopped it.
   func drop(_ stuck: KeyspaceRecord, from halted: Replica) async throws -> Replica {
     guard halted.parts.status.requestReopening(.drop(stuck)) else {
-      throw GRPCStatus(.unavailable, "this replica opens: try again")
+      throw GRPCStatus(.unavailable, "this server opens: try again")
     }
     let next = try await changes.waitUnlessCancelled { [self] _ -> Result<Replica, any Error>? in
       state.withLock { state in
@@ -216,7 +216,7 @@ final class ReplicaSupervisor: Sendable {
       ?? (listening.isWildcard || listening.isLoopback && !isFound ? nil : "\(listening)")
     guard let own else {
       throw MemberRefusal(
-        .invalid, "others cannot find this replica at \(listening): start it with --advertise HOST:PORT")
+        .invalid, "others cannot find this server at \(listening): start it with --advertise HOST:PORT")
     }
     var random = SystemRandomNumberGenerator()
     let member = GroupMember(

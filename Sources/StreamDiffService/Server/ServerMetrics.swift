@@ -70,7 +70,7 @@ struct ServerMetrics: Sendable {
 
   private func addSnapshots(to report: inout StatusReport) {
     let status = snapshots.status
-    report.add(.gauge("snapshots_kept", "Snapshots on this replica."), status.count)
+    report.add(.gauge("snapshots_kept", "Snapshots on this server."), status.count)
     report.add(.gauge("snapshot_leases", "Leases that readers hold on snapshots."), status.leases)
     for state in ["closed", "open", "half-open", "locked"] {
       report.add(

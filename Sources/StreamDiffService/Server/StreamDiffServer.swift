@@ -352,7 +352,7 @@ public final class StreamDiffServer: Sendable {
       sharingTask.withLock { $0.take() }?.cancel()
       router.merge(health.router)
       router.otherwise = {
-        GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
+        GRPCStatus(.unavailable, membership?.peers.waiting ?? "this server opens: try again")
       }
     }
     if let replica {

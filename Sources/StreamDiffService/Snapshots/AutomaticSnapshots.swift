@@ -49,7 +49,7 @@ struct AutomaticSnapshots {
     guard replica.refusalToLead == nil, let files = StateFiles(of: replica.store) else {
       return "the leader decides when the next one is due"
     }
-    guard replica.readOnly == nil else { return "the replica takes no writes" }
+    guard replica.readOnly == nil else { return "the server takes no writes" }
     guard retention(context).allowsAnother else { return SnapshotRetention.Reason.diskSpace.rawValue }
     var reading = SnapshotTrigger.Reading()
     // A restored log begins far above zero.

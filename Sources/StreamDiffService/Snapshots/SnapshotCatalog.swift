@@ -67,7 +67,7 @@ final class SnapshotCatalog: Sendable {
 
   static func missing(_ index: LogIndex) -> GRPCStatus {
     GRPCStatus(
-      .notFound, "there is no snapshot \(index.rawValue) on this replica: see `streamdiff snapshot list`")
+      .notFound, "there is no snapshot \(index.rawValue) on this server: see `streamdiff snapshot list`")
   }
 
   // MARK: Leases
@@ -112,7 +112,7 @@ final class SnapshotCatalog: Sendable {
       let isKept = !all && live.isOpen()
       state.withLock { state in
         if !isKept {
-          state.leases.revoke(because: "the replica has closed its state", now: now) { $0.id == id }
+          state.leases.revoke(because: "the server has closed its state", now: now) { $0.id == id }
         }
         if !state.leases.valid(now: now).contains(where: { $0.id == id }) { state.liveViews[id] = nil }
       }

@@ -103,8 +103,8 @@ final class SnapshotKeeper: Sendable {
 
   func reportCounters(to report: inout StatusReport) {
     report.add(
-      .counter("snapshots_created", "Snapshots that this replica has published."), createdCount.value)
-    report.add(.counter("snapshots_failed", "Snapshots that this replica had to undo."), failedCount.value)
+      .counter("snapshots_created", "Snapshots that this server has published."), createdCount.value)
+    report.add(.counter("snapshots_failed", "Snapshots that this server had to undo."), failedCount.value)
   }
 
   /// Why the breaker allows no snapshot now.
@@ -118,7 +118,7 @@ final class SnapshotKeeper: Sendable {
     replay.reached(store.appliedIndex)
     let isBusy = state.withLock { $0.isStopping || $0.jobs.count >= Self.maximumPending }
     if let reason = obstacle?.detail ?? refusal
-      ?? (isBusy ? "this replica is busy with other snapshots, or stopping" : nil)
+      ?? (isBusy ? "this server is busy with other snapshots, or stopping" : nil)
     {
       return fail(store.appliedIndex, .failedPrecondition, "was skipped: \(reason)")
     }

@@ -54,7 +54,7 @@ final class SnapshotRead: Sendable {
       let error = error.withoutRemedy
       catalog.setDamage("\(error)", of: index)
       throw GRPCStatus(
-        .dataLoss, "snapshot \(index.rawValue) is damaged on this replica; try another member: \(error)")
+        .dataLoss, "snapshot \(index.rawValue) is damaged on this server; try another member: \(error)")
     }
   }
 

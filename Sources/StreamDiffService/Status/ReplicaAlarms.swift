@@ -19,7 +19,7 @@ struct ReplicaAlarms {
     guard !replica.isFenced else { return }
     if status.leader == .none {
       report.alarm(
-        .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
+        .critical, "member \(status.nodeID.rawValue) has no leader and cannot accept writes",
         remedy: Alarm.quorumRemedy)
     }
     for member in status.members where member.nodeID != status.nodeID { add(member, to: &report) }
@@ -52,7 +52,7 @@ struct ReplicaAlarms {
     }
     if health.isWithdrawn {
       report.alarm(
-        .warning, "node \(status.nodeID.rawValue) is repairing its state and serves no clients",
+        .warning, "member \(status.nodeID.rawValue) is repairing its state and serves no clients",
         remedy: "Keep the other members running until the repair ends.")
     } else if let reason = health.problem {
       report.alarm(
@@ -109,16 +109,16 @@ struct ReplicaAlarms {
         topic: .group("contact with \(number)"))
     } else if condition == .full {
       report.alarm(
-        .warning, "node \(number) is out of disk space", remedy: "Add disk space on \(member.address).",
+        .warning, "member \(number) is out of disk space", remedy: "Add disk space on \(member.address).",
         topic: .leader("space of \(number)"))
     } else if condition == .needsCopy {
       report.alarm(
-        .warning, "node \(number) is repairing its state",
+        .warning, "member \(number) is repairing its state",
         remedy: "If this lasts, run `streamdiff status --server \(member.address)` for the reason.",
         topic: .leader("repair of \(number)"))
     } else if member.lagTime > Self.toleratedLag {
       report.alarm(
-        .warning, "node \(number) is \(Int(member.lagTime.seconds)) s behind the leader",
+        .warning, "member \(number) is \(Int(member.lagTime.seconds)) s behind the leader",
         remedy: "Check its disk, and its link with `streamdiff status --sessions`.",
         topic: .leader("lag of \(number)"))
     }

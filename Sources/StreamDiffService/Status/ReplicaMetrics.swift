@@ -7,21 +7,21 @@ import StreamDiffWire
 struct ReplicaMetrics {
   /// Keyspaces that get a label value of their own, largest first. The rest are added up.
   private static let keyspaceLimit = 100
-  static let hasLeader = Metric.gauge("has_leader", "1 if this replica knows a leader.")
+  static let hasLeader = Metric.gauge("has_leader", "1 if this member knows a leader.")
 
   let replica: Replica
   let status: StatusResponse
 
   func report(to report: inout StatusReport) {
-    report.add(.gauge("node_id", "This replica's number in its group."), status.nodeID.rawValue)
+    report.add(.gauge("node_id", "This member's number in its group."), status.nodeID.rawValue)
     report.add(Self.hasLeader, status.leader != .none)
-    report.add(.gauge("is_leader", "1 if this replica leads."), status.role == "leader")
+    report.add(.gauge("is_leader", "1 if this member leads."), status.role == "leader")
     report.add(.gauge("term", "The current Raft term."), status.term.rawValue)
     report.add(.gauge("commit_index", "The last committed log entry."), status.commit.rawValue)
     report.add(.gauge("applied_index", "The last applied log entry."), status.applied.rawValue)
-    report.add(.gauge("read_only", "1 while this replica refuses writes."), replica.readOnly != nil)
+    report.add(.gauge("read_only", "1 while this member refuses writes."), replica.readOnly != nil)
     report.add(
-      .gauge("repairing", "1 while this replica's state is being repaired."), replica.health.isWithdrawn)
+      .gauge("repairing", "1 while this member's state is being repaired."), replica.health.isWithdrawn)
     report.add(
       .gauge("roots_differ", "1 if the last comparison found members with different states."), rootsDiffer)
     report.add(.gauge("sessions_remembered", "Stored write sessions."), replica.store.sessions.records)
@@ -44,7 +44,7 @@ struct ReplicaMetrics {
   private func add(_ member: StatusResponse.MemberStatus, to report: inout StatusReport) {
     let labels = ["member": "\(member.nodeID.rawValue)"]
     report.add(
-      .gauge("member_up", "1 if this replica is in contact with the member."), !member.isUnreachable, labels)
+      .gauge("member_up", "1 if this server is in contact with the member."), !member.isUnreachable, labels)
     // Only the leader knows the rest, and only if it has ever heard the member.
     guard member.contact > .zero else { return }
     report.add(

@@ -43,8 +43,8 @@ extension ZoneMonitor {
       guard skew > .seconds(1) else { continue }
       report.alarm(
         .warning,
-        "the clock of node \(link.key.node.rawValue) is \(Int(skew.seconds.rounded())) s "
-          + "\(ahead > behind ? "ahead of" : "behind") that of node \(network.node.rawValue)",
+        "the clock of member \(link.key.node.rawValue) is \(Int(skew.seconds.rounded())) s "
+          + "\(ahead > behind ? "ahead of" : "behind") that of member \(network.node.rawValue)",
         remedy: "Synchronize the clocks. Keys expire on time only while a majority of them agrees.",
         topic: .group("clock of \(link.key.node.rawValue)"))
     }

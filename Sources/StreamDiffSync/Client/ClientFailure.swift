@@ -129,7 +129,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package var isStoredDamage: Bool { statusReason == .storedDamage }
 
   /// Whether the server has refused a change because of the caller's role.
-  package var isChangeDenied: Bool { statusReason == .needsWriter || statusReason == .needsOperator }
+  package var isChangeDenied: Bool { statusReason == .needsWriter || needsOperator }
+
+  package var needsOperator: Bool { statusReason == .needsOperator }
 
   func preceded(by text: String) -> Self {
     var failure = self

@@ -6,6 +6,8 @@ extension StreamDiffClient {
   private static let hintTimeout: Duration = .seconds(2)
   private static let hintedKeyspaces: Int = 10
 
+  package static let noKeyspaceHint: String = " (none is available)"
+
   /// Adds the existing keyspaces to an error which says that one does not exist. The names come from the server's
   /// status, which has only those that the caller may see.
   package func addingKeyspaceHint(to error: any Error) async -> any Error {
@@ -20,7 +22,7 @@ extension StreamDiffClient {
     let listed = names.sorted { rank($0) < rank($1) }.prefix(Self.hintedKeyspaces).map { printable($0.utf8) }
     let rest = names.count > listed.count ? " and \(names.count - listed.count) more" : ""
     let hint =
-      names.isEmpty ? " (none is available)" : " (available: \(listed.joined(separator: ", "))\(rest))"
+      names.isEmpty ? Self.noKeyspaceHint : " (available: \(listed.joined(separator: ", "))\(rest))"
     return failure.adding(hint: hint)
   }
 }

@@ -105,11 +105,11 @@ public struct ServerStatus: Sendable {
     if let worst = alarms.first {
       let problem = worst.problem + (alarms.count > 1 ? " (and \(alarms.count - 1) more)" : "")
       let isServing = worst.level != .critical && role == "leader" && readOnly == nil
-      return (worst.level, isServing ? "node \(nodeID) leads, but \(problem)" : problem)
+      return (worst.level, isServing ? "member \(nodeID) leads, but \(problem)" : problem)
     }
     if members.count == 1 { return (.ok, "this server is healthy and accepts writes") }
     if role == "leader" { return (.ok, "all \(members.count) members are healthy") }
-    return (.ok, "node \(nodeID) is healthy and follows node \(leader)")
+    return (.ok, "member \(nodeID) is healthy and follows member \(leader)")
   }
 
   package init(_ response: StatusResponse) {

@@ -204,7 +204,7 @@ struct PullRound: Sendable {
         "\(machine.target.content?.name ?? "") is not deployed, because \(machine.rules.reasonToGiveWay)")
     case (.discard, _):
       let tag = driver.source.tag?.description ?? ""
-      let reason = reader?.isCandidate == true ? "its rollout has ended" : "tag \(tag) no longer names it"
+      let reason = reader?.isCandidate == true ? "its rollout has ended" : "channel \(tag) no longer names it"
       driver.observer.warn("\(machine.target.content?.name ?? "") is not deployed, because \(reason)")
       // A first deployment has nothing else to build on.
       try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }

@@ -228,9 +228,10 @@ package final class ServerSource: VersionSource {
     let version = tagged(in: log)
     let hasWarned = hasWarnedOfAbsence.exchange(version == nil, ordering: .relaxed)
     guard let log, let version else {
-      let lack = log == nil ? "versions, or does not exist" : "tag \(tag)"
+      let lack = log == nil ? "versions, or does not exist" : "channel \(tag)"
       if !hasWarned {
-        following.warn("keyspace \(keyspace) has no \(lack); waiting for tag \(tag), and DEST stays as it is")
+        following.warn(
+          "keyspace \(keyspace) has no \(lack); waiting for channel \(tag), and DEST stays as it is")
       }
       return nil
     }

@@ -67,14 +67,15 @@ struct TreeSwitcher: Sendable {
     if !options.isDryRun { try checkOutsideTrees(path, advice: \.description) }
     guard !Deployment.hasSharedData(at: path) else {
       throw ClientFailure(
-        .refused, "\(path) holds the shared data of `pull --atomic`: add --atomic, or choose another DEST")
+        .refused,
+        "\(path) holds the shared data of a deployment: use `deploy`, add --atomic, or choose another DEST")
     }
     guard options.deletions != .allowed || !options.deletesOtherFiles, Deployment.exists(at: path) else {
       return
     }
     throw ClientFailure(
       .refused,
-      "\(path) holds the trees of `pull --atomic`: add --atomic, or --delete --delete-anyway to replace them"
+      "\(path) holds a deployment: use `deploy`, add --atomic, or choose another DEST"
     )
   }
 

@@ -319,7 +319,7 @@ extension ReleaseMachine.Pacing {
     if bakesWithoutChecks { warnings.append("no machine has --health, so --bake only pauses") }
     if endsHaltedReturn {
       warnings.append(
-        "the last return has halted, so the channel moves first, and the machines follow in batches")
+        "the last rollback has halted, so the channel moves first, and the machines follow in batches")
     }
     return warnings
   }

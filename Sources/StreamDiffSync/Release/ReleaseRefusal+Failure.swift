@@ -45,7 +45,7 @@ extension ReleaseRefusal {
     case .movedMeanwhile(let number):
       return "v\(number) was not promoted to \(channel), because that channel has moved meanwhile"
     case .haltedReturn(let name, let number):
-      return "v\(number) was not put on \(name), because the return from its last candidate is halted"
+      return "v\(number) was not put on \(name), because the rollback of its last release has halted"
     case .tooManyTags(let limit): return "\(channel) has not moved, because \(limit.problem)"
     case .unexpectedVersion(let name, let expected, let found):
       let state = found.map { "names v\($0)" } ?? "does not exist"
@@ -59,7 +59,7 @@ extension ReleaseRefusal {
     case .alreadyDropped(let candidate, let number):
       return "\(target) was already rolled back to v\(number), when v\(candidate) was dropped"
     case .notReturned(let unfinished):
-      let state = unfinished.rollout.isHalted ? ", because the return has halted" : ""
+      let state = unfinished.rollout.isHalted ? ", because the rollback has halted" : ""
       let channel = ChannelReference(unfinished.rollout.channel, of: target.keyspace)
       return "\(channel) was already rolled back to v\(unfinished.target), but \(unfinished.text)\(state)"
     case .unfinishedFix(let number):

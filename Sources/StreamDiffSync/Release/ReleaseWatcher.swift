@@ -64,7 +64,7 @@ struct ReleaseWatcher: Sendable {
   /// Waits while a return is halted, at most for the timeout.
   func awaitResumption(of rollout: BatchRollout) async throws {
     observer.warn(
-      "the return from \(rollout.content.name) has halted: waiting up to \(TimeSpan(options.timeout)) for it to resume"
+      "the rollback from \(rollout.content.name) has halted: waiting up to \(TimeSpan(options.timeout)) for it to resume"
     )
     observer.warn("for the other ways out, \(observer.advice(.showChannel(rollout.channel)))")
     var query = RolloutQuery()

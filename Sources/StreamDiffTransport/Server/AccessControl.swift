@@ -126,9 +126,10 @@ package final class AccessControl: Sendable {
     if let revocation = caller.revocation { throw denial(revocation, at: host) }
     let isLimited =
       permission.scope == .allKeyspaces && caller.rights.allows(Permission(permission.role, in: .anyKeyspace))
-    let scope = isLimited ? ", and not only in single keyspaces" : ""
-    var status = denial(
-      "\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))\(scope)", at: host)
+    let need = "\(caller) needs \(permission)\(isLimited ? " in all keyspaces" : "")"
+    var status = denial("\(need) for \(printable(action.utf8.prefix(200)))", at: host)
+    // The log names the method. The caller knows its own request, and a person has typed a command instead.
+    if action.hasPrefix("/") { status.message = "permission denied: \(need)" }
     if permission.role == .operator { status.reason = .needsOperator }
     if permission.role == .writer { status.reason = .needsWriter }
     throw status

@@ -26,7 +26,7 @@ extension TLSError {
     ("ALERT_CERTIFICATE_EXPIRED", "by its clock our certificate has expired or is not valid yet"),
     (
       "ALERT_UNSUPPORTED_CERTIFICATE",
-      "our certificate lacks a key usage (clientAuth; for a node also serverAuth)"
+      "our certificate lacks a key usage (clientAuth; for a member also serverAuth)"
     ),
     ("ALERT_BAD_CERTIFICATE", "it does not accept our certificate"),
     (

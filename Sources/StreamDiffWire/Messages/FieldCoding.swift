@@ -73,7 +73,7 @@ extension ProtoCoding {
   }
 
   static func node(_ value: UInt64, _ field: StaticString) throws(WireError) -> NodeID {
-    guard value > 0 else { throw WireError(.malformed, "\(field) is 0; the first node is 1") }
+    guard value > 0 else { throw WireError(.malformed, "\(field) is 0; the first member is 1") }
     return NodeID(value)
   }
 

@@ -96,7 +96,7 @@ enum Consistency: String, ExpressibleByArgument, CaseIterable {
 struct ConsistencyOptions: ParsableArguments {
   @Option(
     help: """
-      `linearizable` sees every acknowledged write. `local` reads from the replica that you ask, which may be behind.
+      `linearizable` sees every acknowledged write. `local` reads from the member that you ask, which may be behind.
       """)
   var consistency = Consistency.linearizable
 }

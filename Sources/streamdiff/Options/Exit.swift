@@ -44,8 +44,14 @@ enum Exit {
     let isVerb = connection?.isForVerb == true
     let takesName = ["version", "rollout"].contains(CommandLine.arguments.dropFirst().first)
     let release = takesName ? "; for a release, --in NAME is enough" : ""
+    if failure.needsOperator, connection?.token != nil {
+      return "; a token from `streamdiff invite --operator` has that role"
+    }
     let lacksContent = failure.missingKeyspace == .default || failure.isNotVersioned
     if lacksContent, let connection, connection.keyspace?.isNamed == false {
+      if failure.detail.hasSuffix(StreamDiffClient.noKeyspaceHint) {
+        return "; `streamdiff publish`, `push` or `put` creates one"
+      }
       return
         "; pass --keyspace with a name that `\(connection.hint(verb: ["ls", "--keyspaces"]))` lists\(release)"
     }

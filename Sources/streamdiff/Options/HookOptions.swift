@@ -5,7 +5,7 @@ import StreamDiffService
 /// The shell commands that `serve` runs as its hooks.
 struct HookOptions: ParsableArguments {
   @Option(
-    help: ArgumentHelp("Run once the replica is stable. A failure aborts the start.", valueName: "command"))
+    help: ArgumentHelp("Run once the server is stable. A failure aborts the start.", valueName: "command"))
   var hookStart: String?
 
   @Option(help: ArgumentHelp("Run at shutdown, once all accepted writes are durable.", valueName: "command"))

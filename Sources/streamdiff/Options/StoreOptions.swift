@@ -18,8 +18,8 @@ struct StoreOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
       """
-      Lines NAME = VALUE with the store's user, password, ca, cert and key. Also STREAMDIFF_STORE_USER and \
-      STREAMDIFF_STORE_PASSWORD.
+      A section [ADDRESS] for each store, with lines NAME = VALUE for user, password, sentinel-user, sentinel-password, \
+      ca, cert, key and insecure. Also STREAMDIFF_STORE_USER and STREAMDIFF_STORE_PASSWORD.
       """, valueName: "file"))
   var storeCredentials: String?
 

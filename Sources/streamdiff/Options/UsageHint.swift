@@ -45,6 +45,10 @@ enum UsageHint {
     return words == arguments ? nil : words
   }
 
+  private static func isDurationInOtherUnit(_ value: Substring) -> Bool {
+    value.first?.isNumber == true && ["y", "mo", "w", "min"].contains(value.drop(while: \.isNumber))
+  }
+
   private static func improve(_ message: String, in arguments: [String]) -> String? {
     guard let first = arguments.first else { return nil }
     if first == "tune", let words = withSettings(forFlagsIn: arguments) {
@@ -63,6 +67,9 @@ enum UsageHint {
       return "\(message). This command takes one path; name a keyspace with --keyspace."
     }
     let quoted = message.split(separator: "'")
+    if message.hasPrefix("The value '"), quoted.count > 1, isDurationInOtherUnit(quoted[1]) {
+      return "\(message). A duration is a whole number with the unit ms, s, m, h or d, as in 365d."
+    }
     guard message.hasPrefix("Unknown option '"), quoted.count > 1 else { return nil }
     let option = quoted[1]
     let unknown = "Unknown option '\(option)'."

@@ -22,7 +22,8 @@ struct Rollout: AsyncParsableCommand {
   struct ChannelOptions: ParsableArguments {
     @Option(
       help: ArgumentHelp(
-        "Select only the machines that pull this tag; '' for those that pull no tag.", valueName: "tag"))
+        "Select only the machines that follow this channel; '' for those that follow none.",
+        valueName: "channel"))
     var channel: String?
 
     func validate() throws {
@@ -79,8 +80,8 @@ struct Rollout: AsyncParsableCommand {
       abstract: "Wait until enough machines run a version.",
       discussion: """
         The exit code is 0 once --count or --all machines run the version, and 1 if a machine has failed at it or the \
-        timeout has passed. A tag stands for the version that it names at the start, and is also the default for --channel. \
-        A pipeline should name the version that its own push has printed, because another one may move the tag.
+        timeout has passed. A channel stands for the version that it names at the start, and is also the default for --channel. \
+        A pipeline should name the version that its own push has printed, because another one may move the channel.
 
         Examples:
           streamdiff rollout wait v12 --count 2 --in site:canary
@@ -94,7 +95,7 @@ struct Rollout: AsyncParsableCommand {
     @OptionGroup var named: NameOption
     @OptionGroup var filter: ChannelOptions
     @Argument(
-      help: "A version, such as v12, or a tag.",
+      help: "A version, such as v12, or a channel.",
       transform: { text in
         guard let selector = VersionSelector(text) else {
           throw ValidationError(VersionSelector.fault(of: text))

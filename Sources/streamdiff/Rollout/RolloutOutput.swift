@@ -95,7 +95,7 @@ extension RolloutStatus.Counts {
 
 extension RolloutStatus.Position {
   fileprivate var channelText: String { channel.isEmpty ? "(newest)" : channel }
-  fileprivate var targetText: String { target > 0 ? "v\(target)" : channel.isEmpty ? "-" : "no such tag" }
+  fileprivate var targetText: String { target > 0 ? "v\(target)" : channel.isEmpty ? "-" : "no such channel" }
   var runsText: String {
     version == 0 ? "-" : "v\(version)\(isOtherContent ? " (other content)" : "")"
   }
@@ -133,16 +133,16 @@ extension RolloutStatus.Machine {
     } else if report.isChanging, report.failure == nil {
       parts.append("deploying")
     }
-    if held.hidesFollower { parts.append("its follower has not reported since this pull") }
+    if held.hidesFollower { parts.append("its running process has not reported since this pull") }
     if report.hasEnded { parts.append("ended cleanly") }
-    if held.isNameShared { parts.append("several followers share this name") }
+    if held.isNameShared { parts.append("several processes share this name") }
     let hasVanished = state == .silent && !report.hasEnded
     if let certificate = report.certificate, certificate.time < Certificate.noExpiry,
       certificate.isNear || hasVanished
     {
       parts.append("certificate valid until \(readable(unixTime: Int64(clamping: certificate.time)))")
     }
-    if !report.follows { parts.append(report.hasStopped ? "the follower has ended" : "does not follow") }
+    if !report.follows { parts.append(report.hasStopped ? "its process has ended" : "does not follow") }
     return parts.isEmpty ? "-" : parts.joined(separator: "; ")
   }
 }
@@ -155,10 +155,10 @@ extension KeyspaceRollout.Outcome {
 
   var tagWarnings: [String] {
     guard let (tag, number) = movedTag, gate.rollout == nil else { return [] }
-    if number == 0 { return ["there is no tag \(tag)"] }
+    if number == 0 { return ["there is no channel \(tag)"] }
     let hasMoved = version.tags.contains(tag) || number > version.number
     return [
-      "tag \(tag) \(hasMoved ? "has moved to" : "names") v\(number), but this wait is for \(version.name)"
+      "channel \(tag) \(hasMoved ? "has moved to" : "names") v\(number), but this wait is for \(version.name)"
     ]
   }
 
@@ -232,7 +232,7 @@ extension KeyspaceRollout.Outcome {
       Output.complain(
         gate.running > 0
           ? "timed out: \(progress), but --all needs a complete list"
-          : "timed out: no follower\(channelPhrase(channel)) is running, and --all needs at least one")
+          : "timed out: no machine\(channelPhrase(channel)) is running, and --all needs at least one")
     case .timeout:
       Output.complain(
         connection.worded(

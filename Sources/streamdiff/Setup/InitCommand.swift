@@ -170,7 +170,8 @@ struct InitCommand: AsyncParsableCommand {
       } else if member.isRenewal {
         Output.print(renewalText(certificate))
       } else {
-        Output.print("set up node \(node) for \(setup.address) in \(setup.directory), with the group's roles")
+        Output.print(
+          "set up member \(node) for \(setup.address) in \(setup.directory), with the group's roles")
         if isRunning { Output.print(serviceText(setup)) }
         noteSteps(
           for: member.installer,

@@ -46,7 +46,8 @@ struct Invite: AsyncParsableCommand {
   @Flag(help: "List the tokens and the members' keys, with their rights and expiry.") var list = false
   @Option(
     help: ArgumentHelp(
-      "Revoke the token or key with this name or label. member-N is all keys of node N.", valueName: "label"))
+      "Revoke the token or key with this name or label. member-N is all keys of member N.", valueName: "label"
+    ))
   var revoke: String?
   @Option(
     help: ArgumentHelp(

@@ -7,14 +7,15 @@ import StreamDiffTransport
 struct Login: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "login",
-    abstract: "Save a token for publish, deploy, promote and rollback.",
+    abstract: "Save a token for the commands that take a NAME.",
     discussion: """
       Examples:
         streamdiff login
         ssh deploy.example.com sudo streamdiff invite --operator | streamdiff login
 
       It reads the token from --token-file, STREAMDIFF_TOKEN, standard input or a prompt, and saves it in \
-      ~/.config/streamdiff/token with mode 0600. Commands without a NAME use it with --login. To log out, delete that file.
+      ~/.config/streamdiff/token with mode 0600. Every command that is given a NAME or --in NAME uses it, such as \
+      `publish`, `status`, `health`, `restore` and `mirror`. Other commands use it with --login. To log out, delete that file.
 
       \(Exit.table)
       """)

@@ -47,7 +47,7 @@ struct MemberInvitation {
     await TokenReplication.shareKeys(of: TokenIssuer(directory), with: asked)
     show(credentials, for: address)
 
-    let name = "node \(node.rawValue) (\(address))"
+    let name = "member \(node.rawValue) (\(address))"
     let present = members.first { $0.nodeID == node.rawValue && !$0.isUnreachable }
     if present?.role == "voter" || isLearner && present?.state == PeerStatus.Condition.follower.rawValue {
       Output.note("\(name) is a member already, so the line renews its certificate\n")
@@ -104,7 +104,7 @@ struct MemberInvitation {
 
   private func warnOfVote(of node: NodeID) {
     Output.complain(
-      "warning: node \(node.rawValue) still votes: `streamdiff member demote \(node.rawValue)` makes it a learner"
+      "warning: member \(node.rawValue) still votes: `streamdiff member demote \(node.rawValue)` makes it a learner"
     )
   }
 
@@ -168,7 +168,7 @@ struct MemberInvitation {
     {
       throw ClientFailure(
         .refused,
-        "another host cannot reach node \(other.node.rawValue) at \(other.address): give that server a public address first"
+        "another host cannot reach member \(other.node.rawValue) at \(other.address): give that server a public address first"
       )
     }
     let folder = "\(directory)/invitations"
@@ -254,7 +254,7 @@ struct MemberInvitation {
     }
     for member in members where member.isUnreachable {
       Output.complain(
-        "warning: node \(member.nodeID) does not answer: if it is lost, run `streamdiff member remove \(member.nodeID)`"
+        "warning: member \(member.nodeID) does not answer: if it is lost, run `streamdiff member remove \(member.nodeID)`"
       )
     }
   }

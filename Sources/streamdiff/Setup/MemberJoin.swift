@@ -80,7 +80,7 @@ struct MemberJoin {
     let isListed = members.contains { $0.nodeID == number }
     if isListed, !setup.hasMemberData {
       throw .unchanged(
-        "node \(number) has joined already, and \(setup.dataDirectory) lacks its data. For a further member, get a new "
+        "member \(number) has joined already, and \(setup.dataDirectory) lacks its data. For a further member, get a new "
           + "line. If the data is lost, run `streamdiff member remove \(number)`, and invite this host again")
     }
     if !isListed, setup.hasData {

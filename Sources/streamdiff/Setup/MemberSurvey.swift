@@ -97,7 +97,7 @@ struct MemberSurvey {
       let isOwn = isLocal && member.nodeID == node
       // No connection to port 0 succeeds, so a member without a valid address counts as one that cannot be asked.
       let address = ServerAddress(member.address) ?? ServerAddress(host: server.host, port: 0)
-      let name = "node \(member.nodeID) (\(printable(member.address.utf8)))"
+      let name = "member \(member.nodeID) (\(printable(member.address.utf8)))"
       members.append((NodeID(member.nodeID), name, isOwn ? server : address))
       if addsAddresses, !isOwn, address.port > 0, !publicAddresses.contains("\(address)") {
         publicAddresses.append("\(address)")
@@ -143,7 +143,7 @@ struct MemberSurvey {
         } else {
           "is a member that does not answer, and may use \(needed): start it, or run \(removal)"
         }
-      throw ClientFailure(.refused, "nothing was revoked, because node \(node.rawValue) \(reason)")
+      throw ClientFailure(.refused, "nothing was revoked, because member \(node.rawValue) \(reason)")
     }
   }
 

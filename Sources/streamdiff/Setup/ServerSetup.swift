@@ -159,7 +159,7 @@ extension ServerSetup {
   /// - Parameter others: the addresses of the other members.
   func saveMembership(of node: NodeID, with others: [String]) throws(TLSError) {
     let text = """
-      # With an empty data directory, `streamdiff serve` waits to be added to the group as this node.
+      # With an empty data directory, `streamdiff serve` waits to be added to the group as this member.
       node-id = \(node.rawValue)
       # `streamdiff init --restore` asks these members whether the group still serves.
       others = "\(others.joined(separator: ","))"

@@ -115,7 +115,7 @@ struct TokenInventory {
   private func warnOfOtherCertificates(than label: String) {
     guard !PathText.exists("\(directory)/\(ServerSetup.fileName)") else { return }
     Output.complain(
-      "warning: \(label) covers only keys from `init` and `invite`: deny any other certificate of that node in each "
+      "warning: \(label) covers only keys from `init` and `invite`: deny any other certificate of that member in each "
         + "member's roles.conf")
   }
 

@@ -12,7 +12,7 @@ struct Snapshot: AsyncParsableCommand {
         streamdiff snapshot export backup.sdx
         streamdiff snapshot restore backup.sdx --data-dir ./restored
 
-      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at, by its index \
+      A snapshot stays on the servers' disks; `pull`, `get`, `scan` and `verify` read it with --at, by its index \
       or as @latest. An export is a backup in one file on this machine.
 
       \(Exit.table)
@@ -47,7 +47,7 @@ struct Snapshot: AsyncParsableCommand {
       guard let damage = snapshot.damage else { return }
       throw ClientFailure(
         .verification,
-        "\(name) is damaged on this replica, so a restore from it may fail: \(printable(damage.utf8)); "
+        "\(name) is damaged on this server, so a restore from it may fail: \(printable(damage.utf8)); "
           + "run `streamdiff verify --deep`, and take another snapshot after the repair")
     }
   }
@@ -55,7 +55,7 @@ struct Snapshot: AsyncParsableCommand {
   struct List: SnapshotCommand {
     static let configuration = Snapshot.command(
       "list",
-      "List the snapshots of one replica.",
+      "List the snapshots of one server.",
       "PINNED is the disk space of files that the live state no longer uses. --json adds the roots.",
       example: "list")
 
@@ -79,7 +79,7 @@ struct Snapshot: AsyncParsableCommand {
 
     @OptionGroup var server: ServerOptions
     @Argument(help: SnapshotSelector.help) var index: SnapshotSelector
-    @Flag(help: "Delete it only on the replica in --server. This needs no quorum.") var local = false
+    @Flag(help: "Delete it only on the server in --server. This needs no quorum.") var local = false
 
     func execute(on connection: Connection) async throws {
       guard !local || connection.addresses.count == 1 else {
@@ -99,7 +99,7 @@ struct Snapshot: AsyncParsableCommand {
   struct Leases: SnapshotCommand {
     static let configuration = Snapshot.command(
       "leases",
-      "List the leases of snapshot readers.", "Asks each replica in --server.", example: "leases")
+      "List the leases of snapshot readers.", "Asks each server in --server.", example: "leases")
 
     @OptionGroup var server: ServerOptions
 
@@ -115,7 +115,7 @@ struct Snapshot: AsyncParsableCommand {
     static let configuration = Snapshot.command(
       "revoke",
       "End a lease, so that its reader fails.",
-      "Asks each replica in --server, and lists the leases that ended.",
+      "Asks each server in --server, and lists the leases that ended.",
       example: "revoke 9f3c51d2a07be684")
 
     @OptionGroup var server: ServerOptions
@@ -138,7 +138,7 @@ struct Snapshot: AsyncParsableCommand {
   struct Reset: SnapshotCommand {
     static let configuration = Snapshot.command(
       "reset",
-      "Close the circuit breaker after failed snapshots.", "Resets each replica in --server.",
+      "Close the circuit breaker after failed snapshots.", "Resets each server in --server.",
       example: "reset")
 
     @OptionGroup var server: ServerOptions

@@ -12,7 +12,7 @@ struct TuningOutput {
 
   private var isChange: Bool { former != nil }
 
-  var member: String { "node \(tuning.nodeID) at \(address)" }
+  var member: String { "member \(tuning.nodeID) at \(address)" }
 
   var table: String {
     let defaults = AdaptationSettings()

@@ -33,7 +33,7 @@ struct HaltOutput {
 
   private var state: String {
     if let number = returnVersion, stage.rollout?.hasHaltedReturn == true {
-      return "The return to v\(number) has halted\(unfinishedReturn.map { ", and \($0.text)" } ?? "")"
+      return "The rollback to v\(number) has halted\(unfinishedReturn.map { ", and \($0.text)" } ?? "")"
     }
     guard case .dropped(let number) = stage.change else {
       let subject = stage.rollout?.isFix == true ? "move" : "rollback"
@@ -65,10 +65,10 @@ struct HaltOutput {
     let down = machines.filter { $0.state != .silent && $0.runsChannel && !$0.held.report.hasStartedService }
     let isHalted = stage.rollout?.hasHaltedReturn == true
     guard !down.isEmpty else {
-      return isHalted ? "A machine has failed or fallen silent during the return" : nil
+      return isHalted ? "A machine has failed or fallen silent during the rollback" : nil
     }
     let names = KeyspaceRollout.Outcome.names(of: down)
     return
-      "v\(number) has not started on \(names)\(isHalted ? "; the return resumes once it is healthy there" : "")"
+      "v\(number) has not started on \(names)\(isHalted ? "; the rollback resumes once it is healthy there" : "")"
   }
 }

@@ -30,7 +30,7 @@ extension Versions {
   struct Rollback: VersionSubcommand {
     static let configuration = command(
       "rollback",
-      "Move a tag back to the version that it named before.",
+      "Move a channel back to the version that it named before.",
       "A second rollback in a row exits with 5, because it would deploy the version that the first one has withdrawn. "
         + "Needs the role operator, and works below the disk floor.",
       example: "rollback stable --if-version v12 --in site")
@@ -38,13 +38,13 @@ extension Versions {
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var named: NameOption
-    @Argument(help: "The tag.") var name: String
+    @Argument(help: "The channel.") var name: String
     @OptionGroup var moving: MoveOptions
 
     func validate() throws {
       if case .number? = VersionSelector(name) {
         throw ValidationError(
-          "\(name) is a version, and rollback takes a tag; `streamdiff rollback \(named.target?.name ?? keyspace.given ?? "NAME") --to \(name)` returns stable to it"
+          "\(name) is a version, and rollback takes a channel; `streamdiff rollback \(named.target?.name ?? keyspace.given ?? "NAME") --to \(name)` rolls stable back to it"
         )
       }
       try check(tag: name)
@@ -58,15 +58,15 @@ extension Versions {
   struct Moves: VersionSubcommand {
     static let configuration = command(
       "moves",
-      "List the latest moves of a tag, the newest first.",
-      "The group keeps \(VersionLimits.movesPerTag) moves for each tag, until the tag is removed.",
+      "List the latest moves of a channel, the newest first.",
+      "The group keeps \(VersionLimits.movesPerTag) moves for each channel, until the channel is removed.",
       example: "moves stable --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var named: NameOption
     @OptionGroup var reading: ConsistencyOptions
-    @Argument(help: "The tag.") var name: String
+    @Argument(help: "The channel.") var name: String
 
     var consistency: Consistency { reading.consistency }
 

@@ -53,9 +53,9 @@ struct MemberChangeTests {
   @Test(
     "changes without sense are refused, and say why",
     arguments: [
-      ("vv", .promote(nodes(3)), .invalid, "node 3"),
+      ("vv", .promote(nodes(3)), .invalid, "member 3"),
       ("vvl", .remove(nodes(1, 2)), .invalid, "votes"),
-      ("vv", .demote(nodes(3)), .invalid, "node 3"),
+      ("vv", .demote(nodes(3)), .invalid, "member 3"),
       ("vvl", .demote(nodes(1, 2)), .unsafe, "votes"),
       ("snn", .add([member(4)]), .unavailable, "again"),
       (
@@ -64,11 +64,11 @@ struct MemberChangeTests {
       ),
       (
         "vv", .add([GroupMember(node: NodeID(3), directory: Group.directory(9), address: "host-2:7400")]),
-        .invalid, "node 2"
+        .invalid, "member 2"
       ),
       (
         "vv", .add([GroupMember(node: NodeID(3), directory: Group.directory(2), address: "other:1")]),
-        .invalid, "node 2"
+        .invalid, "member 2"
       ),
       ("v", .add((2...101).map { member($0) }), .invalid, "at most"),
     ] as [(String, MemberChange, MemberRefusal.Code, String)])
@@ -112,13 +112,13 @@ struct MemberChangeTests {
   @Test(
     "a change is refused that would leave no majority whole and answering, and names who is missing",
     arguments: [
-      ("vvv", "+-", "v-v", "node 3 (silent)"), ("vvv", "+-", "vv", nil),
-      ("vvv", "+b", "v-v", "node 3 (needs a copy)"),
+      ("vvv", "+-", "v-v", "member 3 (silent)"), ("vvv", "+-", "vv", nil),
+      ("vvv", "+b", "v-v", "member 3 (needs a copy)"),
       // A lost member can go if a quorum of the others answers.
-      ("vvv", "--", "vv", "node 2 (silent)"), ("vvvvv", "+---", "vvvv", "node 4 (silent)"),
+      ("vvv", "--", "vv", "member 2 (silent)"), ("vvvvv", "+---", "vvvv", "member 4 (silent)"),
       ("vvv", "d-", "vv", nil), ("vvvv", "+--", "vv-v", nil), ("vll", "+-", "vvv", nil),
-      ("vl", "-", "vv", "node 2 (silent)"),
-      ("vvv", "+-", "-vv", "node 3 (silent)"), ("vvv", "+-", "vvvl", nil),
+      ("vl", "-", "vv", "member 2 (silent)"),
+      ("vvv", "+-", "-vv", "member 3 (silent)"), ("vvv", "+-", "vvvl", nil),
     ] as [(String, String, String, String?)])
   func safety(roles: String, states: String, next: String, missing: String?) {
     let outlook = Self.outlook(roles, states)

@@ -134,9 +134,9 @@ struct PeerMessageTests {
       ([], .unsupported, "no message of this version"),
       ([0xa2, 6, 0], .unsupported, "no message of this version"),
       ([0x0a, 0], .malformed, "hello has an unknown lane: 0"),
-      ([0x0a, 2, 8, 1], .malformed, "node_id is 0; the first node is 1"),
+      ([0x0a, 2, 8, 1], .malformed, "node_id is 0; the first member is 1"),
       ([0x0a, 4, 8, 1, 0x10, 1], .malformed, "directory has 0 bytes; it must have 16"),
-      ([0x0a, 6, 8, 1, 0x32, 2, 8, 0], .malformed, "node_id of a peer is 0; the first node is 1"),
+      ([0x0a, 6, 8, 1, 0x32, 2, 8, 0], .malformed, "node_id of a peer is 0; the first member is 1"),
       (
         [0x0a, 10, 8, 1, 0x32, 2, 8, 2, 0x32, 2, 8, 2], .malformed,
         "peers are not in ascending order, each once"

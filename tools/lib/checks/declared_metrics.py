@@ -39,33 +39,33 @@ COMPOSED = {
         Alarm(
             "critical",
             "the state is damaged, and …",
-            "No other replica can repair it. Bring the other members back, or list the damage with "
+            "No other member can repair it. Bring the other members back, or list the damage with "
             '`streamdiff verify --deep` and follow "Repair a single server" in the manual.',
         ),
         Alarm(
             "critical",
-            "the repair of this replica makes no progress: …",
+            "the repair of this member makes no progress: …",
             "Remove the cause. The member keeps trying to repair itself.",
         ),
     ],
     "problem(of: node)": [
         Alarm(
             "warning",
-            "node … runs a release before …, which cannot share a group with …",
+            "member … runs a release before …, which cannot share a group with …",
             "Upgrade it to the former release first, and then to this one.",
         )
     ],
     "It was forced from a member": [
         Alarm(
             "critical",
-            "node … is fenced: group … is superseded by …, which lacks … of this member's log entries",
+            "member … is fenced: group … is superseded by …, which lacks … of this member's log entries",
             "It was forced from a member that had been removed. Empty its data directory, and add it again.",
         )
     ],
     r"\(rejoin) \(undo)": [
         Alarm(
             "critical",
-            "node … is fenced: group … is superseded by …, which lacks … of this member's log entries",
+            "member … is fenced: group … is superseded by …, which lacks … of this member's log entries",
             "Start it with an empty data directory, and add it to that group. If this site's data is the one to keep, "
             "restart one fenced member with `--force-new-group` and that group's id instead.",
         )
@@ -76,7 +76,7 @@ COMPOSED = {
     "replica.stuckKeyspace": [
         Alarm(
             "critical",
-            "(the reason why the replica cannot apply entries)",
+            "(the reason why the server cannot apply entries)",
             "If it names a keyspace, heal that with `streamdiff push --repair`, or drop it. Otherwise stop the server "
             "and run `streamdiff check` on its data directory.",
         )

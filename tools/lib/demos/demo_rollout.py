@@ -101,7 +101,7 @@ def demo_batches(group: Group, shop: BalancedShop) -> None:
         publisher.wait_until(is_held, "the second batch")
         leader = group.leader()
         leader.kill()
-    print(f"(killed with node {leader.number}, while the second machine restarts)")
+    print(f"(killed with member {leader.number}, while the second machine restarts)")
     show(publish, "v4")
 
     say("the machines go back, one at a time")

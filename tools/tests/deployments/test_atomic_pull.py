@@ -333,7 +333,7 @@ def test_destinations_and_flags_that_do_not_fit_are_refused(site, server, tmp_pa
     run("put", "key", "value", "--keyspace", "plain", server=server)
     assert "plain keyspace" in refusal(site.dest, "--atomic", "--keyspace", "plain")
     site.push(release(1))
-    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete")
+    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete", code=64)
     assert "needs --atomic" in refusal(site.dest, "--exec", "true", code=64)
     assert not site.dest.exists()
     taken = write_tree(tmp_path / "taken", {"current/mine": b"data"})

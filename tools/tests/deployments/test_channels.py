@@ -29,7 +29,7 @@ def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
     publish(server, tmp_path, 1)
     run("version", "keep", "1", server=server)
     with TagFollower(tmp_path / "site", "stable", "--delta", "always", "--keep=1", server=server) as follower:
-        follower.wait_for_message("waiting for tag stable")
+        follower.wait_for_message("waiting for channel stable")
         run("version", "tag", "v1", "stable", server=server)
         follower.wait_for(1)
         publish(server, tmp_path, 2, "--tag", "canary", "--move")
@@ -46,7 +46,7 @@ def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
         assert "\x1b" not in run("version", "moves", "stable", server=server).stdout
 
         run("version", "untag", "stable", "--yes", server=server)
-        follower.wait_for_message("waiting for tag stable", 2)
+        follower.wait_for_message("waiting for channel stable", 2)
         assert [(each["version"], each["former_tags"]) for each in history(server)] == [
             (2, ["canary"]),
             (3, []),

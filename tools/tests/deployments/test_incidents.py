@@ -30,8 +30,8 @@ def test_a_return_halts_after_a_migration_and_a_fix_starts(fleet, tmp_path):
     (tmp_path / "refuse-v2").touch()
     fleet.resume()
     code, said = output(job)
-    assert code == 1 and "The return to v1 has halted, and 1 machine still runs the dropped v2\n" in said, said
-    assert re.search(r"^v1 has not started on \w, \w; the return resumes", said, re.M) and "back on" not in said
+    assert code == 1 and "The rollback to v1 has halted, and 1 machine still runs the dropped v2\n" in said, said
+    assert re.search(r"^v1 has not started on \w, \w; the rollback resumes", said, re.M) and "back on" not in said
     assert max(map(len, job.stdout.read_text().splitlines())) < 120
     ways = [
         "publish SOURCE site:stable --batch 1",
@@ -43,7 +43,7 @@ def test_a_return_halts_after_a_migration_and_a_fix_starts(fleet, tmp_path):
     assert "1 machine still runs the dropped v2" in status
     assert re.search(r"^v2 .* dropped from stable ", command("version", "log", "site").stdout, re.M)
     repeated = fleet.publish("two", "--batch=1", "--timeout=1s", code=5).stderr
-    assert "is halted" in repeated and offered(repeated) == ways and stable() == 1
+    assert "has halted" in repeated and offered(repeated) == ways and stable() == 1
     assert (batches()["phase"], batches()["halted"]) == ("returning", True)
     assert sorted(map(fleet.live, "abc")) == ["one", "one", "two"]
 

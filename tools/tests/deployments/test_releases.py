@@ -72,6 +72,7 @@ def test_a_rollback_wins_over_a_job_that_is_uploading(fleet, server):
     (fleet.site / "video").unlink()
     refusal = fleet.publish("two", code=5).stderr
     assert "was withdrawn from stable by" in refusal and "Checkout fails" in refusal
+    assert "going from v2 back to v1" in refusal
     assert "withdrawn" not in fleet.publish("two", "--allow=withdrawn").stderr and stable() == 4
 
 

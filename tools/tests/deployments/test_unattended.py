@@ -16,7 +16,7 @@ from file_trees import read_tree
 from streamdiff_tools import Server, run, run_json
 from tcp_proxy import Proxy
 
-HOLD = "without --unattended releases the hold"
+HOLD = "without --unattended lifts the hold"
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_it_waits_for_its_server_its_keyspace_and_a_recreated_one(machine, serve
     machine.sync()
     machine.says("unreachable")
     server.start()
-    machine.says("waiting for tag stable")
+    machine.says("waiting for channel stable")
     machine.deploy(1)
     run("drop", "default", "--yes", server=server)
     machine.publish(2)
@@ -167,7 +167,7 @@ def test_an_operator_can_tag_restored_content(machine, server, is_online):
     version = 1 if is_online else run_json("version", "log", server=server)["versions"][0]["version"]
     machine.move(None)
     if is_online:
-        machine.says("has no tag stable")
+        machine.says("has no channel stable")
     else:
         machine.kill()
     run("version", "tag", f"v{version}", "stable", server=server)
@@ -267,7 +267,7 @@ def test_dest_remembers_the_head_of_a_repository(tmp_path, monkeypatch):
         ("--follow --unattended", 64, "needs --atomic"),
         ("--atomic --rollback-on-failure", 64, "needs --exec"),
         ("--spread 1m", 64, "needs --atomic"),
-        ("--atomic --follow --unattended --no-delete", 5, "would mix versions"),
+        ("--atomic --follow --unattended --no-delete", 64, "would mix versions"),
     ],
 )
 def test_wrong_usage_ends_it(tmp_path, flags, code, message):

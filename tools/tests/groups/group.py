@@ -64,10 +64,10 @@ def survives(group, work):
     for replica in group.replicas:
         lines = run("scan", "w", server=replica, codes=None)
         # A follower names the leader, and the client goes there.
-        require(lines.returncode == 0, f"node {replica.number}: {lines.stderr}")
+        require(lines.returncode == 0, f"member {replica.number}: {lines.stderr}")
         found = {json.loads(line)["key"] for line in lines.stdout.splitlines()}
         lost = [number for number in writer.acknowledged if f"w{number:05}" not in found]
-        require_data(not lost, f"node {replica.number} lacks acknowledged writes {lost[:5]}")
+        require_data(not lost, f"member {replica.number} lacks acknowledged writes {lost[:5]}")
     spaces = group.agreed()
     require_data(
         any(space["name"] == "set" and space["entries"] == 20_000 for space in spaces), f"after the push: {spaces}"
@@ -98,7 +98,7 @@ def strangers(group, work):
         "always been a group of one",
     )
     listed = Server(work / "unlisted", "--node-id", "9", "--peers", group.peers, "--election", "2s")
-    refused(listed, "does not name this replica, node 9", code=64)
+    refused(listed, "does not name this server, member 9", code=64)
     wrong = group.replicas[0]
     wrong.kill()
     refused(Server(wrong.data_dir, "--node-id", "2", "--peers", group.peers, "--election", "2s"), "--node-id 1")

@@ -93,7 +93,7 @@ def held_syncs(work, library):
                 wait_until(disk.awaits_sync, 60, f"a sync in {disk.calls.name}")
             # A disk that hangs costs leadership. Until then there is time for a wrong answer.
             wait_until(lambda: alone(whole), 60, "the end of leadership")
-            require_data(writer.is_alive(), f"a write that only node {whole.number} has synced was acknowledged")
+            require_data(writer.is_alive(), f"a write that only member {whole.number} has synced was acknowledged")
             held[0].heal()
             writer.join(120)
             require(not writer.is_alive(), "two of three replicas can sync, and do not acknowledge")
@@ -116,7 +116,7 @@ def missing(group, modules, role):
             client.target = present.address
             client.put(b"missing", b"1")
         except grpc.RpcError as error:
-            return all(f"node {replica.number}" in (error.details() or "") for replica in others)
+            return all(f"member {replica.number}" in (error.details() or "") for replica in others)
         return False
 
     wait_until(names_them, 60, f"a {role}'s answer that names the missing replicas")
@@ -150,7 +150,7 @@ def copied(group, work):
             eventually("transfer-leader", original.number, server=group)
         pid = original.pid
         refused(Server(work / role, *original.arguments), "copy")
-        refused(Server(work / f"second {role}", *original.arguments), f"node {original.number}", "directory")
+        refused(Server(work / f"second {role}", *original.arguments), f"member {original.number}", "directory")
         run("put", role, "3", server=group)
         require(original.process.poll() is None and original.pid == pid, f"the original ended: {original.messages()}")
         group.agreed()

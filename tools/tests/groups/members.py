@@ -82,7 +82,7 @@ def shrinks(pool):
     pool.remove(leader.number, other.number)
     require(len(pool.voters()) == 3, f"after 5 to 3: {pool.voters()}")
     for replica in (leader, other):
-        wait_until(lambda: replica.process.poll() is not None, 30, f"the end of node {replica.number}, which was removed")
+        wait_until(lambda: replica.process.poll() is not None, 30, f"the end of member {replica.number}, which was removed")
         require(replica.process.returncode == 5, f"a removed replica leaves with {replica.process.returncode}")
         require("was removed from group" in replica.messages(), replica.messages())
         replica.kill()
@@ -101,7 +101,7 @@ def missing(pool, work):
     flags, replica.arguments = replica.arguments, ()
     replica.start()
     wait_until(lambda: replica.process.poll() is not None, 30, "the end of an empty store at a member's address")
-    require(replica.process.returncode == 5 and "takes this server for its node" in replica.messages(), replica.messages())
+    require(replica.process.returncode == 5 and "takes this server for its member" in replica.messages(), replica.messages())
     replica.kill()
     shutil.rmtree(replica.data_dir)
     (work / "away").rename(replica.data_dir)
@@ -114,7 +114,7 @@ def unsafe(pool):
     alive, dead = pool.replicas[0], pool.replicas[1:3]
     dead[0].kill()
     done = run("member", "remove", alive.number, dead[1].number, server=pool, codes=None)
-    require(done.returncode == 5 and f"node {dead[0].number} (silent)" in done.stderr, f"{done.returncode}: {done.stderr}")
+    require(done.returncode == 5 and f"member {dead[0].number} (silent)" in done.stderr, f"{done.returncode}: {done.stderr}")
     dead[0].start()
 
 

@@ -77,7 +77,7 @@ def test_forced_group_redirects_to_its_own_address(stopped, tmp_path, advertises
 def test_member_survives_calls_from_a_group_restored_from_its_backup(stopped, tmp_path):
     original = stopped.replicas[2]
     copy = restored(original, tmp_path / "restored")
-    # The new member listens where the original expects node 1, and is connected to the original's twin.
+    # The new member listens where the original expects member 1, and is connected to the original's twin.
     new = Server(tmp_path / "new", "--node-id", "1", "--join", *ELECTION)
     new.port = stopped.replicas[0].port
     with copy, new:
@@ -102,7 +102,7 @@ def test_new_group_forms_at_an_address_that_another_group_still_calls(group, tmp
         replica.arguments = ("--node-id", str(replica.number), "--peers", peers, *ELECTION)
     dead.kill()
     with first:
-        wait_for_log(first, "refuses this replica")
+        wait_for_log(first, "refuses this server")
         with second:
             run("put", "k", "other", server=other.leader())
     assert run("get", "k", server=group.leader(), codes=None).returncode == 1
@@ -160,7 +160,7 @@ def test_wrong_flags_name_the_remedy(stopped, clone):
         assert addresses(replica) == stopped.address.split(",")
     for flags, message in [
         ((), "needs the new addresses"),
-        (("--peers", clone.peers.rpartition(",")[0]), "no address for node 3"),
+        (("--peers", clone.peers.rpartition(",")[0]), "no address for member 3"),
         (("--peers", clone.peers, "--advertise", "127.0.0.1:1"), "differs from 1="),
     ]:
         replica.arguments = ("--readdress", *flags)

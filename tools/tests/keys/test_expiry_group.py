@@ -72,8 +72,8 @@ def test_members_warn_of_a_wrong_clock_once_keys_have_deadlines(tmp_path):
         assert not warnings(first)
         put_key(group, "kept", "7d")
         expected = [
-            ["the clock of node 3 is N s ahead of that of node 1"],
-            [f"the clock of node {number} is N s behind that of node 3" for number in (1, 2)],
+            ["the clock of member 3 is N s ahead of that of member 1"],
+            [f"the clock of member {number} is N s behind that of member 3" for number in (1, 2)],
         ]
         wait_until(lambda: [warnings(first), warnings(fast)] == expected, 90, "the warnings", pause=0.3)
         assert "Synchronize the clocks" in run("health", server=group, codes=(1,)).stdout

@@ -83,12 +83,12 @@ def test_tune_marks_changes_and_reaches_all_members(group):
     lines = run("tune", "level-max=6", server=second).stdout.splitlines()
     (changed,) = (line for line in lines if "* (default: " in line and line.startswith("level-"))
     assert changed.split()[:2] == ["level-max", "6"] and "highest zstd level" in changed
-    assert lines[-1].startswith(f"changed node 2 at {second.address}")
+    assert lines[-1].startswith(f"changed member 2 at {second.address}")
     members = run_json("tune", "--all", server=first)["members"]
     assert {each["node_id"]: each["settings"]["level-max"] for each in members} == {1: "12", 2: "6", 3: "12"}
     third.stop()
     done = run("tune", "--all", "level-max=3", server=first, codes=(4,))
-    assert f"node 3 at {third.address} was not tuned" in done.stderr
+    assert f"member 3 at {third.address} was not tuned" in done.stderr
     assert done.stdout.count("level-max=3") == 2
 
 

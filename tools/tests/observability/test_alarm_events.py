@@ -23,7 +23,7 @@ def test_a_dead_member_and_a_lost_quorum_reach_the_hook_and_so_does_their_end(tm
     with Group(tmp_path, arguments=["--hook-event", f"cat >> {hook}"]) as group:
         group.leader()
         survivor, second, third = group.replicas
-        dead, leaderless = f"node 3 at {third.address} is unreachable", "node 1 has no leader"
+        dead, leaderless = f"member 3 at {third.address} is unreachable", "member 1 has no leader"
         third.kill()
         event = wait_until(lambda: standing(dead), 120, "the alarm")[0]
         assert FIELDS <= set(event) and event["warning"] and event["keyspace"] is None and event["problems"] == []

@@ -22,18 +22,18 @@ def test_the_log_follows_a_group_through_a_failover(tmp_path):
         old = group.leader()
         survivors = [member for member in group.replicas if member is not old]
         for member in group.replicas:
-            await_line(member, rf"node {old.number}\b.* was elected leader in term")
+            await_line(member, rf"member {old.number}\b.* was elected leader in term")
             assert member.log_text().count(f"started streamdiff {version} on {member.address}") == 1
             assert len(re.findall(rf"formed group \w+ with the members {group.peers}", member.log_text())) == 1
         marks = [len(member.log_text()) for member in survivors]
         old.kill()
         new = group.leader()
         for member, mark in zip(survivors, marks, strict=True):
-            await_line(member, rf"node {new.number}\b.* was elected leader in term", mark)
-            await_line(member, f"lost contact with node {old.number} at {old.address}", mark)
+            await_line(member, rf"member {new.number}\b.* was elected leader in term", mark)
+            await_line(member, f"lost contact with member {old.number} at {old.address}", mark)
         old.start()
         for member, mark in zip(survivors, marks, strict=True):
-            await_line(member, f"node {old.number} at {old.address} is back", mark)
+            await_line(member, f"member {old.number} at {old.address} is back", mark)
             terms = re.findall(r"elected leader in term (\d+)", member.log_text())
             assert len(terms) == len(set(terms))
 
@@ -41,9 +41,9 @@ def test_the_log_follows_a_group_through_a_failover(tmp_path):
         frozen = next(member for member in group.replicas if member is not leader)
         mark = len(leader.log_text())
         freeze(frozen.process.pid)
-        await_line(leader, f"lost contact with node {frozen.number}", mark)
+        await_line(leader, f"lost contact with member {frozen.number}", mark)
         frozen.process.send_signal(signal.SIGCONT)
-        await_line(leader, f"node {frozen.number} at {frozen.address} is back", mark)
+        await_line(leader, f"member {frozen.number} at {frozen.address} is back", mark)
 
         assert "stopped cleanly" not in old.log_text()
         assert old.stop() == 0
@@ -56,7 +56,7 @@ def test_growing_a_restored_server_is_not_critical(server, tmp_path):
     run("snapshot", "restore", tmp_path / "file", "--data-dir", tmp_path / "first")
     with Server(tmp_path / "first") as first, Server(tmp_path / "second", "--node-id", "2", "--join") as second:
         run("member", "add", f"2={second.address}", "--promote", server=first)
-        await_line(first, f"node 2 at {second.address} was added")
+        await_line(first, f"member 2 at {second.address} was added")
         await_line(second, "copy of the group's state takes the place")
         assert "formed group" in first.log_text() and "joined group" in second.log_text()
         assert " critical " not in first.log_text() + second.log_text()

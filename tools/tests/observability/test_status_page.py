@@ -94,7 +94,7 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
                 expect(page.locator("#members tr", has_text=dead.address)).to_have_text(re.compile("unreachable.*entr"))
                 transfer = page.locator("article", has_text="Uploading photos")
                 expect(transfer.locator(".name")).to_contain_text(socket.gethostname())
-                expect(page.locator("article", has_text=f"Node {follower.number}")).to_contain_text("Replication")
+                expect(page.locator("article", has_text=f"Member {follower.number}")).to_contain_text("Replication")
                 values = [r"[1-9].*B/s", r"\d [µm]?s", r"\d [KM]iB", "zstd|none"]
                 expect(transfer.locator("figure b")).to_have_text([re.compile(each) for each in values])
                 for line in transfer.locator("polyline").all():

@@ -102,10 +102,10 @@ def test_a_follower_changes_to_stable_and_waits_without_it(server, tmp_path, fla
         follower.wait_until(lambda: has_pulled(follower, 1), "the version of stable")
         push(server, tmp_path, 3, "--atomic")
         run("version", "untag", "stable", "--yes", server=server)
-        follower.wait_until(lambda: "waiting for tag stable" in follower.stderr.read_text(), "the wait")
+        follower.wait_until(lambda: "waiting for channel stable" in follower.stderr.read_text(), "the wait")
     assert "was removed" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
     with BackgroundCommand(tmp_path, *command[:1], tmp_path / "new", *command[2:], server=server) as follower:
-        follower.wait_until(lambda: "waiting for tag stable" in follower.stderr.read_text(), "the wait")
+        follower.wait_until(lambda: "waiting for channel stable" in follower.stderr.read_text(), "the wait")
         run("version", "tag", "v2", "stable", server=server)
         follower.wait_until(lambda: has_pulled(follower, 2), "the new version of stable")
         assert len(follower.lines()) == 1

@@ -88,7 +88,7 @@ def grown_group(work):
         eventually("verify", "--group", operator)
         with contextlib.ExitStack() as running:
             fourth = running.push(InvitedMember(work / "fourth"))
-            assert "node 4" in fourth.join(first.setup)
+            assert "member 4" in fourth.join(first.setup)
             listed = json.loads(command("member", "list", "--json", operator).stdout)["members"]
         assert [each["role"] for each in listed] == ["voter"] * 4
 

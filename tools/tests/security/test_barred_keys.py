@@ -130,7 +130,7 @@ def test_an_unknown_key_gets_a_command_that_revokes_it(tmp_path):
         (first.data_dir / "member-keys").write_bytes(b"damaged")
         first.start()
         warning = sites.operate("member", "remove", leaving.node).stderr
-        assert "cannot bar the key of node 2" in warning and key_reads(first, leaving.setup)
+        assert "cannot bar the key of member 2" in warning and key_reads(first, leaving.setup)
         command(*warning.split("`")[1].split()[1:], "--setup", first.setup)
         assert not key_reads(first, leaving.setup)
 

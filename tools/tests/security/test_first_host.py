@@ -57,7 +57,7 @@ def test_an_emptied_first_host_is_not_restored_but_added_again(running, tmp_path
     assert "still has a quorum" in restore(copy, *drill, code=0)
 
     first.start()
-    assert "node 1 waits" in first.log_text()
+    assert "member 1 waits" in first.log_text()
     assert first.invite("site")["replicated"]
     words = ("invite", "--member", first.address, "--json", "--setup", first.setup)
     with BackgroundCommand(tmp_path, *words) as invite:
@@ -88,7 +88,7 @@ def test_an_invitation_that_nobody_used_names_the_ways_out(running, tmp_path):
         pass
     lose_disk(first)
     first.start()
-    assert "node 1 waits" in first.log_text() and "`streamdiff init --empty`" in first.log_text()
+    assert "member 1 waits" in first.log_text() and "`streamdiff init --empty`" in first.log_text()
 
     first.stop()
     invitations = shutil.copytree(first.setup / "invitations", tmp_path / "invitations")

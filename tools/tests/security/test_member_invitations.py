@@ -48,7 +48,7 @@ def test_a_group_grows_renews_replaces_its_first_host_and_is_restored(tmp_path):
         (tmp_path / "operator.token").write_text(first.operator)
         operator = f"--token-file={tmp_path}/operator.token"
         eventually("member", "remove", 1, operator, server=second)
-        assert "node 4" in fourth.join(second.setup)
+        assert "member 4" in fourth.join(second.setup)
         assert roles_of_members(first, fourth) == {each.address: "voter" for each in (second, third, fourth)}
         eventually("snapshot", "export", tmp_path / "group.sdx", operator, server=fourth)
 

@@ -57,7 +57,7 @@ def test_a_removed_member_loses_all_its_keys_and_its_host_can_return(running, tm
     assert listed_keys(first.setup)[used] == "revoked"
 
     shutil.rmtree(second.setup / "data")
-    assert "node 3 " in second.join(first.setup)
+    assert "member 3 " in second.join(first.setup)
     first.operate("put", "key", "needs both members")
 
 

@@ -87,7 +87,7 @@ def test_a_server_that_grew_by_member_add_waits_to_be_added(tmp_path, monkeypatc
         first.kill()
         shutil.rmtree(first.data_dir)
         first.start()
-        assert "node 1 waits" in first.log_text()
+        assert "member 1 waits" in first.log_text()
 
         # A read-only setup has no record, so only the call of the other member shows that there is a group.
         first.kill()

@@ -60,7 +60,7 @@ def test_an_untouched_machine_outlives_growth_a_loss_a_renewal_and_a_restore(run
     first.kill()
     shutil.rmtree(first.data_dir)
     first.start()
-    assert "node 1 waits" in first.log_text()
+    assert "member 1 waits" in first.log_text()
     first.operate("member", "remove", 1)
     release("beside the emptied first server")
 

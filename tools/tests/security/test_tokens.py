@@ -109,6 +109,8 @@ def test_each_kind_of_token_has_only_its_rights(host, site, tmp_path):
         (pipeline, "compact"),
     ]:
         assert "permission denied" in command(*words, code=5, STREAMDIFF_TOKEN=token["token"]).stderr
+    denial = command("drop", "shop", "--yes", code=5, STREAMDIFF_TOKEN=pipeline["token"]).stderr
+    assert "operator in all keyspaces" in denial and "invite --operator" in denial and "DropKeyspace" not in denial
 
 
 def test_a_machine_that_tries_to_publish_learns_which_token_it_needs(host, site):
@@ -266,7 +268,7 @@ def test_invite_names_the_members_that_lack_a_change(tmp_path):
         tls = [f"--tls-ca={files}/ca.crt", f"--tls-cert={files}/node.crt", f"--tls-key={files}/node.key"]
         with Server(tmp_path / "second", "--node-id=2", "--join", *tls) as second:
             first.operate("member", "add", f"2={second.address}", "--promote")
-            member = f"node 2 ({second.address})"
+            member = f"member 2 ({second.address})"
             invited = first.invite("site", code=2)
             assert invited["lacking"] == [{"member": member, "reason": "does not accept the token yet"}]
             shutil.copy(first.setup / "roles.conf", files)

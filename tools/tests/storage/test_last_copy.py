@@ -24,7 +24,7 @@ from test_healing import content, heal, publish, pulled, release
 from test_repair import wait_until_healthy
 
 FIXTURE = ROOT / "Tests/Fixtures/c9c617ca/withdrawn.tar.xz"
-WITHDRAWAL = "it answers nobody until a copy of another replica"
+WITHDRAWAL = "it answers nobody until a copy of another member"
 
 
 def other_value(server, *flags):

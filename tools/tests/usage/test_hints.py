@@ -23,6 +23,7 @@ def site(tmp_path, server, monkeypatch):
         ("pull x --delete --no-delete", "contradict"),
         ("pull x --delete --atomic", "no effect"),
         ("push x site", "--keyspace"),
+        ("certs init x --valid-for 1y", "as in 365d"),
         ("push site example.com:7400", "--server example.com:7400"),
         ("pull [::1]:7400 site", "--server [::1]:7400"),
         ("--remote l ls", "Options follow the command"),

@@ -136,6 +136,7 @@ def test_a_command_that_finds_no_local_server_names_the_login(home):
 
 def test_no_message_speaks_of_a_keyspace_that_nobody_has_named(server, home):
     at = f"--server {server.address}"
+    assert "`put` creates one" in typed(f"get key {at}", 1).stderr
     typed(f"publish {write_tree(home / 'public', {'index': b'one'})} site {at}")
     typed(f"snapshot create {at}")
     lines = ["get key", "put key new --if-value old", "scan", "ls", "pull web", "pull web --follow", "verify public"]

@@ -29,7 +29,7 @@ package struct Alarm: Hashable, Sendable {
       ? "If it is permanently lost, run `streamdiff member remove \(node.rawValue)`."
       : "The group cannot remove a member until it has a quorum again."
     return Alarm(
-      .warning, "node \(node.rawValue) at \(address) is unreachable",
+      .warning, "member \(node.rawValue) at \(address) is unreachable",
       remedy: "Start it or check the network. \(otherwise)")
   }
 }

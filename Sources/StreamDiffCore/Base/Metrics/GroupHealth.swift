@@ -166,13 +166,13 @@ package struct GroupHealth: Sendable {
       if let reason = row.failure, row.isNotServing {
         add(
           Alarm(
-            .warning, "node \(member.node.rawValue) at \(member.address) is running, but not serving",
+            .warning, "member \(member.node.rawValue) at \(member.address) is running, but not serving",
             remedy: "It answers: \(reason)."),
           about: member.node)
       } else if let failure = row.failure, !member.isUnreachable {
         add(
           Alarm(
-            .unknown, "node \(member.node.rawValue) does not answer this client: \(failure)",
+            .unknown, "member \(member.node.rawValue) does not answer this client: \(failure)",
             remedy:
               "Its group still has contact with it. Check the address, the network and the certificates. "
               + "On a long link, raise --timeout."),
@@ -185,9 +185,9 @@ package struct GroupHealth: Sendable {
 
   private mutating func collectAlarms() {
     for report in rows.compactMap(\.report) {
-      for alarm in report.alarms {
-        // An alarm about another member begins with that member's name, in every release.
-        let subject = rows.first { alarm.problem.hasPrefix("node \($0.member.node.rawValue) ") }
+      for alarm in report.alarms.map(\.inCurrentWords) {
+        // An alarm about another member begins with that member's name.
+        let subject = rows.first { alarm.problem.hasPrefix("member \($0.member.node.rawValue) ") }
         // The others cannot tell a member that is not serving from one that is down.
         if let subject, subject.isNotServing, alarm.problem.contains(" is unreachable") { continue }
         add(alarm, about: subject?.member.node ?? report.node, by: report.node)
@@ -205,7 +205,7 @@ package struct GroupHealth: Sendable {
     else { return }
     for report in reports where report.tokenDigest != usual.tokenDigest {
       let alarm = Alarm(
-        .warning, "node \(report.node.rawValue) differs from node \(usual.node.rawValue) in its tokens",
+        .warning, "member \(report.node.rawValue) differs from member \(usual.node.rawValue) in its tokens",
         remedy:
           "Run `streamdiff invite --check` with any token's name. If they still differ, copy roles.conf from the host with ca.key to the others."
       )
@@ -255,5 +255,13 @@ extension HealthLevel {
     case .warning: 2
     case .critical: 3
     }
+  }
+}
+
+extension Alarm {
+  /// The former release calls a member "node". One problem must count once while a group upgrades.
+  fileprivate var inCurrentWords: Alarm {
+    guard problem.hasPrefix("node ") else { return self }
+    return .init(level, "member" + problem.dropFirst("node".count), remedy: remedy)
   }
 }

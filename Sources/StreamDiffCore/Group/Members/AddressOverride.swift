@@ -43,7 +43,7 @@ public struct AddressOverride: Hashable, Sendable {
     }
     let missing = members.members.filter { member in !addresses.contains { $0.node == member.node } }
     guard missing.isEmpty || !replaces(members) else {
-      let nodes = missing.map { "node \($0.node.rawValue)" }.joined(separator: ", ")
+      let nodes = missing.map { "member \($0.node.rawValue)" }.joined(separator: ", ")
       throw GroupStart.Refusal(
         code: .peers,
         description:

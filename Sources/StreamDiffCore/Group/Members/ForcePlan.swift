@@ -81,7 +81,7 @@ package struct ForcePlan: Sendable {
     let serving = successor?.group ?? group
     if !isInPlace {
       separation =
-        (refusal.map { "\($0.fact), and " } ?? "") + "this replica does not start at its address \(address)"
+        (refusal.map { "\($0.fact), and " } ?? "") + "this member does not start at its address \(address)"
     } else if isExcluded, !answers.contains(where: { $0.group == serving }) {
       // This may be the last copy of the data.
       separation = refusal?.fact

@@ -4,7 +4,8 @@ extension PeerHello {
   /// - Returns: `nil` if `other` belongs to this replica's group, or may come to.
   public func refusal(ofForeign other: PeerHello) -> PeerRefusal? {
     guard let theirs = other.group else { return nil }
-    let sender = "node \(other.node.rawValue) (directory \(other.directory)) belongs to group \(theirs.group)"
+    let sender =
+      "member \(other.node.rawValue) (directory \(other.directory)) belongs to group \(theirs.group)"
     if let group {
       guard group.group != theirs.group else { return nil }
       return PeerRefusal(
@@ -18,7 +19,7 @@ extension PeerHello {
     guard !peers.isEmpty, other.callee != .none, theirs[directory] == nil, !isListed else { return nil }
     return PeerRefusal(
       .foreign,
-      "\(sender), and another group is forming at the address of its node \(other.callee.rawValue): remove or move that member"
+      "\(sender), and another group is forming at the address of its member \(other.callee.rawValue): remove or move that member"
     )
   }
 }

@@ -26,7 +26,7 @@ public struct GroupFormation: Hashable, Sendable {
   package private(set) var existingGroup: GroupMembers?
 
   package init(_ own: PeerHello, waitsIfGroupExists: Bool = false) {
-    precondition(own.group == nil, "node \(own.node.rawValue) has a group")
+    precondition(own.group == nil, "member \(own.node.rawValue) has a group")
     self.own = own
     self.waitsIfGroupExists = waitsIfGroupExists || own.peers.isEmpty
     listedAddress = own.peers.first { $0.node == own.node }?.address
@@ -72,7 +72,7 @@ public struct GroupFormation: Hashable, Sendable {
 
   private func member(_ peer: PeerAddress) -> GroupMember {
     guard let hello = ([own] + met).first(where: { $0.node == peer.node }) else {
-      preconditionFailure("node \(peer.node.rawValue) has not been met")
+      preconditionFailure("member \(peer.node.rawValue) has not been met")
     }
     let address = hello.address.isEmpty ? peer.address : hello.address
     var member = GroupMember(node: peer.node, directory: hello.directory, address: address)
@@ -87,10 +87,10 @@ public struct GroupFormation: Hashable, Sendable {
     if joins { return waitingToBeAdded }
     var reasons = disagreements
     if !missing.isEmpty {
-      reasons.append("waiting for " + missing.map { "node \($0.flag)" }.joined(separator: ", "))
+      reasons.append("waiting for " + missing.map { "member \($0.flag)" }.joined(separator: ", "))
     }
     if reasons.isEmpty, let first = own.peers.first {
-      reasons = ["waiting for node \(first.flag) to form it"]
+      reasons = ["waiting for member \(first.flag) to form it"]
     }
     return "the group has not formed yet: " + reasons.joined(separator: "; ")
   }
@@ -99,16 +99,16 @@ public struct GroupFormation: Hashable, Sendable {
     let node = own.node.rawValue
     guard let group = existingGroup else {
       return
-        "node \(node) waits for a group: add it there by `streamdiff member add \(node)=HOST:PORT`, with this "
-        + "replica's address"
+        "member \(node) waits for a group: add it there by `streamdiff member add \(node)=HOST:PORT`, with this "
+        + "server's address"
     }
     let address = group[own.node]?.address ?? listedAddress ?? "HOST:PORT"
     let add = "`streamdiff member add \(node)=\(address) --promote`"
     guard let former = group[own.node] else {
-      return "node \(node) waits to be added to group \(group.group): run \(add)"
+      return "member \(node) waits to be added to group \(group.group): run \(add)"
     }
     return
-      "node \(node) of group \(group.group) is directory \(former.directory), but this directory is new, so this replica "
+      "member \(node) of group \(group.group) is directory \(former.directory), but this directory is new, so this server "
       + "does not vote: put the files back, or replace the member with `streamdiff member remove \(node)` and \(add). "
       + "Both need a quorum: if most members have lost their files, restart a survivor with --force-new-group"
   }
@@ -127,13 +127,13 @@ public struct GroupFormation: Hashable, Sendable {
   }
 
   private func disagreement(with hello: PeerHello, after others: [PeerHello]) -> String? {
-    let node = "node \(hello.node.rawValue)"
+    let node = "member \(hello.node.rawValue)"
     if hello.process == own.process {
       return "an address in --peers leads from \(node) back to itself"
     }
     if let twin = others.first(where: { $0.directory == hello.directory }) {
       return
-        "node \(twin.node.rawValue) and \(node) both have directory \(hello.directory), so one is a copy: "
+        "member \(twin.node.rawValue) and \(node) both have directory \(hello.directory), so one is a copy: "
         + "start it with an empty --data-dir"
     }
     if let twin = others.first(where: { $0.node == hello.node }) {
@@ -145,7 +145,7 @@ public struct GroupFormation: Hashable, Sendable {
       return "\(node) waits to be added to an existing group: its status says which"
     }
     func list(_ peers: [PeerAddress]) -> String { peers.map(\.flag).joined(separator: ",") }
-    return "\(node) was started with --peers \(list(hello.peers)), and node \(own.node.rawValue) with "
+    return "\(node) was started with --peers \(list(hello.peers)), and member \(own.node.rawValue) with "
       + "\(list(own.peers)): give all the same"
   }
 }

@@ -56,7 +56,7 @@ public enum GroupStart: Hashable, Sendable {
       guard node == nil || node == member.node else {
         throw Refusal(
           code: .nodeID,
-          description: "directory \(directory) is node \(member.node.rawValue) of group \(members.group): "
+          description: "directory \(directory) is member \(member.node.rawValue) of group \(members.group): "
             + "start it with --node-id \(member.node.rawValue)")
       }
       self = .member(member.node, of: members)
@@ -83,7 +83,7 @@ public enum GroupStart: Hashable, Sendable {
         throw Refusal(
           code: .peers,
           description:
-            "--peers names only this replica, so with --join it has no other replica to ask whether the group exists: "
+            "--peers names only this server, so with --join it has no other member to ask whether the group exists: "
             + "list all founding members, or leave out one of the two options")
       }
       self = .form(try Self.check(peers, node: node))
@@ -109,11 +109,11 @@ public enum GroupStart: Hashable, Sendable {
   /// - Returns: the replica's own number.
   static func check(_ peers: [PeerAddress], node: NodeID?) throws(Refusal) -> NodeID {
     func refuse(_ text: String) -> Refusal { Refusal(code: .peers, description: text) }
-    guard let node else { throw refuse("--peers needs --node-id, to tell which of them is this replica") }
+    guard let node else { throw refuse("--peers needs --node-id, to tell which of them is this server") }
     try checkEntries(of: peers)
     guard peers.contains(where: { $0.node == node }) else {
       throw refuse(
-        "--peers does not name this replica, node \(node.rawValue): give all replicas the same list")
+        "--peers does not name this server, member \(node.rawValue): give all members the same list")
     }
     return node
   }
@@ -121,21 +121,21 @@ public enum GroupStart: Hashable, Sendable {
   private static func checkEntries(of peers: [PeerAddress]) throws(Refusal) {
     func refuse(_ text: String) -> Refusal { Refusal(code: .peers, description: text) }
     guard peers.count <= GroupMembers.maximumCount else {
-      throw refuse("--peers names \(peers.count) replicas; the limit is \(GroupMembers.maximumCount)")
+      throw refuse("--peers names \(peers.count) members; the limit is \(GroupMembers.maximumCount)")
     }
     for (index, peer) in peers.enumerated() {
       guard peer.node > .none else { throw refuse("--peers names \(peer.flag): numbers begin at 1") }
       guard GroupMember.isAddress(peer.address) else {
-        throw refuse("--peers gives node \(peer.node.rawValue) no valid address HOST:PORT")
+        throw refuse("--peers gives member \(peer.node.rawValue) no valid address HOST:PORT")
       }
       for earlier in peers[..<index] {
         guard earlier.node != peer.node else {
           throw refuse(
-            "--peers names node \(peer.node.rawValue) twice: \(earlier.address) and \(peer.address)")
+            "--peers names member \(peer.node.rawValue) twice: \(earlier.address) and \(peer.address)")
         }
         guard earlier.address != peer.address else {
           throw refuse(
-            "--peers gives \(peer.address) to nodes \(earlier.node.rawValue) and \(peer.node.rawValue)")
+            "--peers gives \(peer.address) to members \(earlier.node.rawValue) and \(peer.node.rawValue)")
         }
       }
     }

@@ -141,7 +141,7 @@ package struct KeyBars: Hashable, Sendable {
     let node = hello.node.rawValue
     return PeerRefusal(
       .foreign,
-      "node \(node) presents the barred key of a former member of group \(group.group): give it a new key, or admit "
+      "member \(node) presents the barred key of a former member of group \(group.group): give it a new key, or admit "
         + "this one with `streamdiff member add \(node)=\(group[hello.node]?.address ?? "HOST:PORT")`")
   }
 }

@@ -8,14 +8,14 @@ extension GroupMembers {
     if let other = replica.group, other.group != group {
       throw PeerRefusal(
         .foreign,
-        "node \(node) (directory \(directory)) belongs to group \(other.group), and not to group \(group): "
+        "member \(node) (directory \(directory)) belongs to group \(other.group), and not to group \(group): "
           + "correct its --peers, or its --data-dir")
     }
     if let member = self[directory] {
       guard member.node != replica.node else { return true }
       throw PeerRefusal(
         .foreign,
-        "directory \(directory) is node \(member.node.rawValue) of group \(group), and was started as node "
+        "directory \(directory) is member \(member.node.rawValue) of group \(group), and was started as member "
           + "\(node): start it with --node-id \(member.node.rawValue)")
     }
     if let other = replica.group {
@@ -25,14 +25,14 @@ extension GroupMembers {
     if let member = self[replica.node] {
       throw PeerRefusal(
         .foreign,
-        "node \(node) of group \(group) is directory \(member.directory); this one is new, with the id \(directory), "
+        "member \(node) of group \(group) is directory \(member.directory); this one is new, with the id \(directory), "
           + "and lacks what that one has promised: put the files of \(member.directory) back")
     }
     let nodes = members.map { "\($0.node.rawValue)" }.joined(separator: ", ")
     throw PeerRefusal(
       .foreign,
-      "group \(group) consists of nodes \(nodes), and not of node \(node) (new directory \(directory)): "
-        + "--peers forms a group once. To join it, start the replica with --join, and add it by `streamdiff member add`"
+      "group \(group) consists of members \(nodes), and not of member \(node) (new directory \(directory)): "
+        + "--peers forms a group once. To join it, start the server with --join, and add it by `streamdiff member add`"
     )
   }
 }
@@ -41,7 +41,7 @@ extension PeerRefusal {
   package static func removal(of replica: PeerHello, from group: GroupID) -> PeerRefusal {
     PeerRefusal(
       .removed,
-      "node \(replica.node.rawValue) (directory \(replica.directory)) was removed from group \(group): to take it in again, "
+      "member \(replica.node.rawValue) (directory \(replica.directory)) was removed from group \(group): to take it in again, "
         + "start it with an empty directory and --join, and add it")
   }
 }

@@ -86,7 +86,7 @@ extension FeatureLevel {
     guard !isSupported(newestKind: hello.newestKind) else { return nil }
     return PeerRefusal(
       .foreign,
-      "the group uses feature level \(rawValue), which the release on node \(hello.node.rawValue) does not support: "
-        + "upgrade that node")
+      "the group uses feature level \(rawValue), which the release on member \(hello.node.rawValue) does not support: "
+        + "upgrade that member")
   }
 }

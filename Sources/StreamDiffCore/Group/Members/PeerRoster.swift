@@ -39,7 +39,7 @@ public struct PeerRoster: Hashable, Sendable {
     guard let group = own.group else {
       throw PeerRefusal(
         .foreign,
-        "node \(own.node.rawValue) (directory \(own.directory)) is a group of one, to which node "
+        "member \(own.node.rawValue) (directory \(own.directory)) is a group of one, to which member "
           + "\(hello.node.rawValue) (directory \(hello.directory)) does not belong: correct its --peers")
     }
     guard try group.recognizes(hello) else { return .unlisted }
@@ -54,7 +54,7 @@ public struct PeerRoster: Hashable, Sendable {
     if let known, known.process != hello.process, hello.held < known.promise {
       throw PeerRefusal(
         .forgetful,
-        "directory \(hello.directory) of node \(hello.node.rawValue) ends at \(hello.held), but has promised "
+        "directory \(hello.directory) of member \(hello.node.rawValue) ends at \(hello.held), but has promised "
           + "\(known.promise): it is an older copy, or has lost files. Put the newest ones back")
     }
     // What it holds is no promise: its leader may replace the end of its log.

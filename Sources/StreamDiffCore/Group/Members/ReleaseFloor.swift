@@ -61,6 +61,6 @@ package enum ReleaseFloor {
   }
 
   private static func problem(of node: NodeID) -> String {
-    "node \(node.rawValue) runs a release before \(oldest), which cannot share a group with \(ReleaseNumber.current)"
+    "member \(node.rawValue) runs a release before \(oldest), which cannot share a group with \(ReleaseNumber.current)"
   }
 }

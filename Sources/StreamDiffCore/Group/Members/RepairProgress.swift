@@ -90,7 +90,7 @@ package struct RepairProgress: Sendable {
     } else {
       return nil
     }
-    return "the repair of this replica makes no progress: \(cause); it keeps trying. Check its disk and its "
+    return "the repair of this member makes no progress: \(cause); it keeps trying. Check its disk and its "
       + "connections to the other members, or replace it"
   }
 }

@@ -16,7 +16,7 @@ package struct RepairTarget: Sendable {
   }
 
   package enum Refusal: String, Error, Hashable, Sendable {
-    case notLeader = "this replica no longer leads the group"
+    case notLeader = "this member no longer leads the group"
     case leaderNeedsRepair = "the leader needs a repair itself"
     case disputed = "the members' states differ, and no majority says which is right"
     case timedOut = "the group has not agreed on its state in time"

@@ -151,7 +151,7 @@ private struct IncidentFleet {
   /// What helps single machines, and leaves the channel where it is.
   var remedies: [WayOut] {
     let isHeld = machines.contains { $0.state == .failed && $0.held.report.failure?.stage == .held }
-    return (retry.map { [$0] } ?? []) + (isHeld ? [WayOut("To release a hold", .releaseHold)] : [])
+    return (retry.map { [$0] } ?? []) + (isHeld ? [WayOut("To lift a hold", .releaseHold)] : [])
       + (forgetting.map { [$0] } ?? [])
   }
 

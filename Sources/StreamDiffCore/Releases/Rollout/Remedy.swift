@@ -42,8 +42,8 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
     case .waitForOtherPull: "--wait sets how long a pull waits"
     case .repairDamage(let name):
       "run `streamdiff push SOURCE --keyspace \(name) --repair` with an intact copy"
-    case .acceptLoss: "one pull with --accept-loss and without --unattended releases the hold"
-    case .acceptDeletions: "one such pull without --unattended releases the hold"
+    case .acceptLoss: "one pull with --accept-loss and without --unattended lifts the hold"
+    case .acceptDeletions: "one such pull without --unattended lifts the hold"
     case .useDeployment(let path): "pull to \(path) with --atomic"
     case .serveLink(let path): "--atomic does not update: serve \(path)"
     case .pullToFile(let name):

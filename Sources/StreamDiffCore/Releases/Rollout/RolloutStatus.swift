@@ -97,7 +97,7 @@ package struct RolloutStatus: Hashable, Sendable {
       self.address = address
     }
 
-    private var name: String { node == 0 ? "the server" : "node \(node) (\(address))" }
+    private var name: String { node == 0 ? "the server" : "member \(node) (\(address))" }
 
     fileprivate var warning: String? {
       if let gap { return "the list may be incomplete: \(gap)" }
@@ -228,7 +228,7 @@ package struct RolloutStatus: Hashable, Sendable {
   package var machineWarnings: [String] {
     let (names, certificates) = (sharedNames, expiringCertificates)
     let shared =
-      "several followers share \(names == 1 ? "a name" : "each of \(names) names"), and count as one machine"
+      "several processes share \(names == 1 ? "a name" : "each of \(names) names"), and count as one machine"
     let expiring =
       certificates == 1
       ? "the certificate of 1 machine expires" : "the certificates of \(certificates) machines expire"

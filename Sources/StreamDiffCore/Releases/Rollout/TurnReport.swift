@@ -63,7 +63,7 @@ package struct BatchProgress: Hashable, Sendable {
   package var activity: String? {
     guard rollout.isInProgress else { return nil }
     let cursor = rollout.cursor
-    guard cursor.batch > 0 else { return rollout.isDropped ? "returning" : "waiting for the first batch" }
+    guard cursor.batch > 0 else { return rollout.isDropped ? "rolling back" : "waiting for the first batch" }
     let batch = "batch \(cursor.batch) of \(cursor.batches)"
     if rollout.isDropped { return "returning, \(batch)" }
     // The machines do not know that the leader bakes a fix.
@@ -80,7 +80,7 @@ package struct BatchProgress: Hashable, Sendable {
     case .advancing: return "rolling out \(rollout.content.name), \(progress)"
     case .rollingBack where rollout.isFix: return "moving to \(rollout.content.name), \(progress)"
     case .rollingBack: return "rolling back to \(rollout.content.name), \(progress)"
-    case .returning where rollout.isHalted: return "\(reason); the return has halted"
+    case .returning where rollout.isHalted: return "\(reason); the rollback has halted"
     case .returning: return "\(reason); \(progress)"
     case .dropped: return "\(reason); the channel has not moved"
     case .halted: return "\(reason); the \(rollout.isFix ? "move" : "rollback") has halted"

@@ -61,7 +61,7 @@ package struct FleetEvent: Hashable, Sendable {
   package init(_ announcement: AlarmAnnouncer.Announcement, on node: NodeID?) {
     let alarm = announcement.raised.alarm
     let keyspace = announcement.raised.keyspace.flatMap { KeyspaceName($0) }
-    let server = node.map { "node \($0.rawValue)" } ?? "the server"
+    let server = node.map { "member \($0.rawValue)" } ?? "the server"
     if announcement.hasEnded {
       self.init(.alarmEnded, in: keyspace, "\(server) has cleared an alarm: \(alarm.problem)")
     } else {
@@ -128,7 +128,7 @@ package struct FleetEvent: Hashable, Sendable {
     if rollout.isHalted, before?.isHalted != true {
       add(.halt, "\(rollout.subject) on \(name) has halted: \(rollout.haltCause)")
     } else if before?.isHalted == true, !rollout.isHalted {
-      add(.resume, "the return from \(rollout.content.name) on \(name) has resumed")
+      add(.resume, "the rollback from \(rollout.content.name) on \(name) has resumed")
     }
     return events
   }

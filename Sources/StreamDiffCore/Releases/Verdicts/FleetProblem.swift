@@ -40,9 +40,9 @@ extension BatchRollout {
   /// Whether the group has stopped the rollout. A candidate that an operator has dropped needs no attention, unless its return halts.
   package var needsPerson: Bool { isHalted || halt.map { $0.cause != .rollback } ?? false }
 
-  /// What has halted, such as "the return from v8".
+  /// What has halted, such as "the rollback from v8".
   var subject: String {
-    if hasHaltedReturn { return "the return from \(content.name)" }
+    if hasHaltedReturn { return "the rollback from \(content.name)" }
     if !isRollback { return "the rollout of \(content.name)" }
     return "the \(isFix ? "move" : "rollback") to \(content.name)"
   }

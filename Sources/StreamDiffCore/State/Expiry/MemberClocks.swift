@@ -105,13 +105,13 @@ extension ClockVerdict.Standing {
     case .outvoted(let ahead):
       Alarm(
         .critical,
-        "the clock of node \(node.rawValue), the leader, is \(abs(ahead.components.seconds)) s "
+        "the clock of member \(node.rawValue), the leader, is \(abs(ahead.components.seconds)) s "
           + "\(ahead > .zero ? "ahead of" : "behind") the majority's, so it neither sets deadlines nor expires keys",
         remedy: "Synchronize its clock. It hands its leadership over as soon as a healthy voter can take it.")
     case .disputed:
       Alarm(
         .critical,
-        "no majority of clocks agrees with that of node \(node.rawValue), the leader, so keys may expire late",
+        "no majority of clocks agrees with that of member \(node.rawValue), the leader, so keys may expire late",
         remedy: "Synchronize the clocks, and start the voters that are down.")
     }
   }

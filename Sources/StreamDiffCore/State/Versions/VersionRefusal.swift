@@ -33,10 +33,10 @@ public enum VersionRefusal: Error, Hashable, Sendable {
   public func description(for name: KeyspaceName) -> String {
     switch self {
     case .versioned:
-      "keyspace \(name) is versioned: only `push --atomic`, `mirror --atomic` and `version revert` change it"
+      "keyspace \(name) is versioned: only `publish`, `push --atomic`, `mirror --atomic` and `version revert` change it"
     case .deadlines:
       "keyspace \(name) cannot have both versions and keys that expire: use another keyspace for one of them"
-    case .notVersioned: "keyspace \(name) has no versions: `push --atomic` creates the first one"
+    case .notVersioned: "keyspace \(name) has no versions: `publish` or `push --atomic` creates the first one"
     case .rootMismatch(let expected, let found):
       "keyspace \(name) has \(found.map { "root \($0)" } ?? "no version"), but the condition was "
         + "\(expected?.description ?? "none"): nothing was published"

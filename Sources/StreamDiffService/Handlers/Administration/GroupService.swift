@@ -42,15 +42,15 @@ public struct GroupService: Sendable {
       // Only the leader knows the members and their condition.
       if replica.members != nil, let refusal = replica.refusalToLead { throw refusal }
       guard let member = replica.members?[target] else {
-        throw GRPCStatus(.invalidArgument, "node \(target.rawValue) is no member of this group")
+        throw GRPCStatus(.invalidArgument, "this group has no member \(target.rawValue)")
       }
       guard member.votes else {
-        throw GRPCStatus(.failedPrecondition, "node \(target.rawValue) does not vote: promote it first")
+        throw GRPCStatus(.failedPrecondition, "member \(target.rawValue) does not vote: promote it first")
       }
       try checkCondition(of: target)
       if let weight = builder.routes[target], weight.isDrained, let zone = weight.zone {
         throw GRPCStatus(
-          .failedPrecondition, "node \(target.rawValue) is in the drained zone \(zone): undrain it first")
+          .failedPrecondition, "member \(target.rawValue) is in the drained zone \(zone): undrain it first")
       }
       replica.transferLeadership(to: target) { refusal in
         guard let refusal else {
@@ -71,7 +71,7 @@ public struct GroupService: Sendable {
     guard condition != .follower else { return }
     // A new leader may not have heard a connected member yet.
     let isPending = peer.lastContact == nil && !replica.disconnectedMembers.contains(target)
-    let reason = "node \(target.rawValue) cannot lead now: \(condition.rawValue)"
+    let reason = "member \(target.rawValue) cannot lead now: \(condition.rawValue)"
     if isPending { throw ReplicaError(.unavailable, reason) }
     throw GRPCStatus(.failedPrecondition, reason)
   }

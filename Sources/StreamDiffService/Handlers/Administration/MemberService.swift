@@ -39,7 +39,7 @@ struct MemberService: Sendable {
   {
     try await replica.waitForLeader()
     guard let group = replica.members else {
-      throw ReplicaError(.unavailable, "this replica has no group yet")
+      throw ReplicaError(.unavailable, "this server has no group yet")
     }
     switch request {
     case .add(let new):
@@ -85,7 +85,7 @@ struct MemberService: Sendable {
     guard nodes.contains(own), try await safeList(after: .demote([own]), replica) != nil else { return }
     await Membership.handOver(replica)
     try await replica.requireLeadership()
-    throw MemberRefusal(.unavailable, "node \(own.rawValue) leads, and no other voter has taken over yet")
+    throw MemberRefusal(.unavailable, "member \(own.rawValue) leads, and no other voter has taken over yet")
   }
 
   private func commit(_ change: MemberChange, _ replica: Replica) async throws {
@@ -134,20 +134,21 @@ struct MemberService: Sendable {
     do { hello = try await network.identify(new) } catch let refusal as PeerRefusal {
       throw MemberRefusal(.invalid, "\(new.address): \(refusal)")
     } catch let refusal as TLSError {
-      throw GRPCStatus(.failedPrecondition, "node \(new.node.rawValue) cannot be added: \(refusal)")
+      throw GRPCStatus(.failedPrecondition, "member \(new.node.rawValue) cannot be added: \(refusal)")
     } catch {
       if let member = group[new.node] {
         throw MemberRefusal(
           .unavailable,
-          "node \(new.node.rawValue) is a member at \(member.address), and nobody answers at \(new.address)")
+          "member \(new.node.rawValue) is at \(member.address), and nobody answers at \(new.address)")
       }
       throw MemberRefusal(
         .unavailable,
-        "no replica answers at \(new.address): start it with --join --node-id \(new.node.rawValue) (\(error))"
+        "no server answers at \(new.address): start it with --join --node-id \(new.node.rawValue) (\(error))"
       )
     }
     guard hello.node == new.node else {
-      throw MemberRefusal(.invalid, "\(new.address) is node \(hello.node.rawValue), not \(new.node.rawValue)")
+      throw MemberRefusal(
+        .invalid, "\(new.address) is member \(hello.node.rawValue), not \(new.node.rawValue)")
     }
     if let other = hello.group, group[hello.directory] == nil {
       let fate =
@@ -175,11 +176,11 @@ struct MemberService: Sendable {
     func missing() -> String? {
       for node in nodes where node != replica.raft.id {
         guard let peer = replica.peers.first(where: { $0.id == node }), peer.answers(now: replica.now) else {
-          return "node \(node.rawValue) does not answer"
+          return "member \(node.rawValue) does not answer"
         }
-        guard peer.isWhole(now: replica.now) else { return "node \(node.rawValue) still needs a copy" }
+        guard peer.isWhole(now: replica.now) else { return "member \(node.rawValue) still needs a copy" }
         guard peer.match >= last else {
-          return "node \(node.rawValue) still lacks \(last - peer.match) log entries"
+          return "member \(node.rawValue) still lacks \(last - peer.match) log entries"
         }
       }
       return nil

@@ -58,7 +58,7 @@ struct FileCall: Sendable {
         if let refusal = replica.refusal(of: keyspace) { throw refusal }
         // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
         guard StateFiles(of: replica.store) != nil else {
-          throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")
+          throw GRPCStatus(.unavailable, "the server is reopening its state: try again")
         }
       }
       return try await body(served)

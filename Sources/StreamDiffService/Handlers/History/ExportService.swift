@@ -112,7 +112,7 @@ struct ExportService: Sendable {
     @Sendable func send(_ response: ExportResponse) async throws {
       // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
       guard !isLive || StateFiles(of: replica.store) != nil else {
-        throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")
+        throw GRPCStatus(.unavailable, "the server is reopening its state: try again")
       }
       try await stream.send(response.encode())
       timeout.touch()

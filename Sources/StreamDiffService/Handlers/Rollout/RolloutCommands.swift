@@ -63,7 +63,7 @@ struct RolloutCommands: Sendable {
       guard let error = member.error else { continue }
       throw GRPCStatus(
         .unavailable,
-        "\(effect), because node \(member.node) (\(member.address)) did not answer: \(error); start or remove that member"
+        "\(effect), because member \(member.node) (\(member.address)) did not answer: \(error); start or remove that member"
       )
     }
   }
@@ -94,7 +94,7 @@ struct RolloutCommands: Sendable {
       let status = GRPCStatus(mapping: error)
       let code: GRPCStatusCode = status.code == .permissionDenied ? .permissionDenied : .unavailable
       throw GRPCStatus(
-        code, "node \(member.node) (\(member.address)) still lists the machines: \(status.message)")
+        code, "member \(member.node) (\(member.address)) still lists the machines: \(status.message)")
     }
   }
 }

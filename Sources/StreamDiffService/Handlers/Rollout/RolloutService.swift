@@ -102,7 +102,8 @@ struct RolloutService: Sendable {
       if batch.receiverSource == 0 { survey.store.configure(for: survey.replica) }
       guard let receipt = await survey.store.receive(batch) else {
         throw GRPCStatus(
-          .unavailable, "this replica is not node \(batch.receiver.rawValue), or does not know the sender yet"
+          .unavailable,
+          "this server is not member \(batch.receiver.rawValue), or does not know the sender yet"
         )
       }
       return ShareResponse(receipt)

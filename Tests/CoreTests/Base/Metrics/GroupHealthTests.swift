@@ -44,6 +44,17 @@ struct GroupHealthTests {
     #expect(health.findings[0].alarm.remedy.contains("member remove 3"))
   }
 
+  @Test("an alarm in the former release's words is the same finding")
+  func formerWords() throws {
+    let former: Answer = Self.member(2, lost: [3]) { report in
+      let remedy: String = report.alarms[0].remedy
+      report.alarms = [Alarm(.warning, "node 3 at host3 is unreachable", remedy: remedy)]
+    }
+    let health = try #require(GroupHealth([Self.member(1, lost: [3]), former, Self.silent(3)]))
+    #expect(health.rows.map(\.level) == [.ok, .ok, .warning])
+    #expect(health.findings.map(\.reporters) == [[NodeID(1), NodeID(2)]])
+  }
+
   @Test(
     "without a majority no remedy is a removal, whatever the survivor believes",
     arguments: [0, 1, 2] as [UInt64])
@@ -57,17 +68,17 @@ struct GroupHealthTests {
 
   @Test("a member that waits to be added is not called unreachable", arguments: [[], [3]] as [[UInt64]])
   func waitingMember(lost: [UInt64]) throws {
-    let waiting: Answer = ("host3", .notServing("node 3 waits to be added"))
+    let waiting: Answer = ("host3", .notServing("member 3 waits to be added"))
     let health = try #require(GroupHealth([Self.member(1, lost: lost), Self.member(2, lost: lost), waiting]))
     #expect(health.rows.map(\.level) == [.ok, .ok, .warning])
-    #expect(health.findings.map(\.alarm.remedy) == ["It answers: node 3 waits to be added."])
+    #expect(health.findings.map(\.alarm.remedy) == ["It answers: member 3 waits to be added."])
   }
 
   @Test("a forced new group is advised for emptied members, but not while the group forms")
   func formingGroup() throws {
     func advisesForce(_ reason: String) throws -> [Bool] {
       let first = Self.member(1, leader: 0, lost: [2, 3]) {
-        $0.alarms = [Alarm(.critical, "node 1 has no leader", remedy: Alarm.quorumRemedy)]
+        $0.alarms = [Alarm(.critical, "member 1 has no leader", remedy: Alarm.quorumRemedy)]
       }
       let health = try #require(
         GroupHealth([first, ("host2", .notServing(reason)), ("host3", .notServing(reason))]))

@@ -9,9 +9,9 @@ struct GroupFormationTests {
   func forms() throws {
     var random = SplitMix64(seed: 1)
     var first = GroupFormation(Group.hello(1))
-    #expect(first.waiting.contains("waiting for node 2=host-2:7400, node 3=host-3:7400"))
+    #expect(first.waiting.contains("waiting for member 2=host-2:7400, member 3=host-3:7400"))
     #expect(try first.receive(Group.hello(3), using: &random) == .wait)
-    #expect(first.waiting.contains("waiting for node 2=host-2:7400"))
+    #expect(first.waiting.contains("waiting for member 2=host-2:7400"))
     guard case .form(let members) = try first.receive(Group.hello(2), using: &random) else {
       Issue.record("no group has formed")
       return
@@ -22,7 +22,7 @@ struct GroupFormationTests {
 
     var second = GroupFormation(Group.hello(2))
     for node in [1, 3] as [UInt64] { #expect(try second.receive(Group.hello(node), using: &random) == .wait) }
-    #expect(second.waiting.contains("waiting for node 1=host-1:7400 to form it"))
+    #expect(second.waiting.contains("waiting for member 1=host-1:7400 to form it"))
     // Any member can tell it.
     #expect(try second.receive(Group.hello(3, group: members), using: &random) == .join(members))
   }
@@ -72,7 +72,7 @@ struct GroupFormationTests {
     second.notice(Group.members(1, 2, 3, 4))
     #expect(try second.receive(Group.hello(1, directory: 9, group: empty), using: &random) == .wait)
     #expect(try first.receive(second.own, using: &random) == .wait)
-    #expect(first.waiting.contains("node 2 waits to be added"))
+    #expect(first.waiting.contains("member 2 waits to be added"))
   }
 
   @Test("with --peers and --join, a volume may be replaced before the group has formed")
@@ -94,7 +94,7 @@ struct GroupFormationTests {
     #expect(try first.receive(Group.hello(2), using: &random) == .wait)
     first.ended(Group.hello(2))
     #expect(try first.receive(Group.hello(3), using: &random) == .wait)
-    #expect(first.waiting.contains("waiting for node 2=host-2:7400"))
+    #expect(first.waiting.contains("waiting for member 2=host-2:7400"))
     // Its disk was replaced meanwhile.
     guard case .form(let members) = try first.receive(Group.hello(2, directory: 9), using: &random) else {
       Issue.record("no group has formed")
@@ -106,7 +106,7 @@ struct GroupFormationTests {
   @Test(
     "replicas that disagree form no group, and say why",
     arguments: [
-      (Group.hello(2, peers: Group.peers(1, 2, 4)), ["node 2", "4=host-4:7400", "give all the same"]),
+      (Group.hello(2, peers: Group.peers(1, 2, 4)), ["member 2", "4=host-4:7400", "give all the same"]),
       (Group.hello(1, directory: 2), ["\(Group.directory(1))", "\(Group.directory(2))", "--node-id"]),
       (Group.hello(3, directory: 2), ["\(Group.directory(2))", "\(Group.directory(3))", "--node-id"]),
       (Group.hello(2, directory: 1, process: 9), ["\(Group.directory(1))", "copy", "--data-dir"]),

@@ -83,21 +83,21 @@ struct GroupStartTests {
       (Start(testDescription: "no number", peers: Group.peers(1, 2), isNew: true), .peers, "--node-id"),
       (
         Start(testDescription: "without itself", node: 2, peers: Group.peers(1), isNew: true), .peers,
-        "node 2"
+        "member 2"
       ),
       (
         Start(testDescription: "number twice", node: 1, peers: Group.peers(1, 2, 2), isNew: true), .peers,
-        "node 2 twice"
+        "member 2 twice"
       ),
       (
         Start(testDescription: "address twice", node: 1, peers: Group.peers(1, 2) + [twice], isNew: true),
         .peers,
-        "host-2:7400 to nodes 2 and 3"
+        "host-2:7400 to members 2 and 3"
       ),
       (
         Start(testDescription: "no address", node: 1, peers: Group.peers(1, 2) + [wrong], isNew: true),
         .peers,
-        "node 3"
+        "member 3"
       ),
       (
         Start(testDescription: "number 0", node: 1, peers: Group.peers(0, 1), isNew: true), .peers,

@@ -7,7 +7,7 @@ import Testing
 
   private func alarms(_ topic: AlarmTopic, _ level: HealthLevel = .warning) -> [RaisedAlarm] {
     var report = StatusReport()
-    report.alarm(level, "node 3 is \(second) s behind", remedy: "Check it.", topic: topic)
+    report.alarm(level, "member 3 is \(second) s behind", remedy: "Check it.", topic: topic)
     return report.raised
   }
 
@@ -30,8 +30,8 @@ import Testing
     let events = run(100, with: .leader("lag")) + run(100)
     #expect(
       events.map(\.text) == [
-        "node 1 has raised an alarm: node 3 is 6 s behind. Check it.",
-        "node 1 has cleared an alarm: node 3 is 100 s behind",
+        "member 1 has raised an alarm: member 3 is 6 s behind. Check it.",
+        "member 1 has cleared an alarm: member 3 is 100 s behind",
       ])
     #expect(events.map(\.kind) == [.alarm, .alarmEnded] && events.map(\.isWarning) == [true, false])
     #expect(events.allSatisfy { $0.keyspace == nil })

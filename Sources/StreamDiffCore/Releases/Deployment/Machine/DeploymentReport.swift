@@ -8,7 +8,7 @@ struct TreeFindings: Sendable {
   var repairedEdits: TreeEdits?
 
   static func drift(_ problem: String, at offer: SourceOffer?) -> MachineReport.Failure {
-    .init(.pull, at: offer?.content, fitting: "\(problem); restart the follower, or deploy another version")
+    .init(.pull, at: offer?.content, fitting: "\(problem); restart this command, or deploy another version")
   }
 
   /// What DEST holds by the latest audit.

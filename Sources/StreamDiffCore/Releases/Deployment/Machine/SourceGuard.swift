@@ -193,7 +193,7 @@ package struct SourceGuard: Sendable {
       "the server does not continue the history that this pull has followed, so \(place) stays as it is"
     switch verdict {
     case .restored:
-      let remedy = hasTag ? "publish to the channel, or move its tag," : "publish a version"
+      let remedy = hasTag ? "publish to the channel, or move it," : "publish a version"
       return "\(loss). It was restored: \(remedy) to continue"
     case .unknown: return "\(loss). If it was restored from a backup of the followed group, publish a version"
     case .unrelated: return "\(loss). It may belong to another group"

@@ -235,7 +235,7 @@ struct DirectoryWalk {
     }
     guard path.count < DirectoryKey.maximumPathBytes else {
       throw FileError(
-        .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
+        .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes - 1) bytes")
     }
     return true
   }
