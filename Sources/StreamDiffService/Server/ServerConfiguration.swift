@@ -2,6 +2,7 @@ public import StreamDiffCore
 public import StreamDiffReplica
 public import StreamDiffTransport
 
+/// The settings of a server that runs in this process.
 public struct ServerConfiguration: Sendable {
   /// One member can carry ten thousand followers while the others are down.
   package static let defaultConnections = 16 << 10

@@ -11,6 +11,9 @@ public struct ServerHooks: Sendable {
   /// Runs before each export, and after each snapshot that this replica takes; the manifest's `kind` tells which.
   ///
   /// For an export, a filter makes it partial and an error aborts it. For a snapshot, the filter is ignored and an error is logged.
+  ///
+  /// A filter also applies to the versions that channels and tags name. It is not access control, because readers of a
+  /// snapshot still see everything.
   public var onSnapshotSave: (@Sendable (SnapshotManifest) async throws -> ExportFilter?)?
   public var timeout = Duration.seconds(30)
 

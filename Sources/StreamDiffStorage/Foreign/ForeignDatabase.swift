@@ -1,6 +1,9 @@
 import Glibc
 
 /// Moves from one consistent state of another program's running RocksDB to the next, and reports the writes in between.
+///
+/// A new process cannot tell an older copy of the database from the current one, so its push should be previewed with
+/// `--dry-run`.
 package struct ForeignDatabase {
   package struct Advance {
     package let database: SecondaryDatabase

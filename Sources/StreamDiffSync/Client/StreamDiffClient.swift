@@ -6,6 +6,10 @@ import Synchronization
 
 /// Calls a server, or the next one of a list where that does not respond, or the leader that a replica names. Every method
 /// throws `ClientFailure`.
+///
+/// Many tasks can share one client. Like the commands, it refuses a group whose forced successor it has used, and saves
+/// that knowledge in the user's state directory. In a directory keyspace, `get` and `scan` return internal records, not
+/// files.
 public final class StreamDiffClient: Sendable {
   /// Time for a response to a read; then it is made elsewhere, or fails.
   static let readTimeout = Duration.seconds(30)

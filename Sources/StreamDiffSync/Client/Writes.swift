@@ -14,6 +14,8 @@ extension StreamDiffClient {
   static func writeTimeout(bytes: Int) -> Duration { .seconds(5) + .seconds(bytes) / (16 << 10) }
 
   /// Writes a value exactly once, however often the request has to be sent: over a lost connection, or to another server.
+  ///
+  /// After the failure `.unknown`, read the key to find out whether the write was applied.
   /// - Returns: the log index that applied it.
   /// - Throws: `.unknown` where no server said in time whether it was applied.
   @discardableResult

@@ -2,6 +2,8 @@ import Glibc
 public import StreamDiffCore
 
 /// The choices that publishing, promoting and rolling back share. The defaults are those of the commands.
+///
+/// `batchSize`, `bake` and `expectedMachines` need `waits`.
 public struct ReleaseOptions: Sendable {
   /// Describes the move, and a new version. A longer one than 1,024 bytes is cut, with a warning.
   public var message: String?

@@ -44,5 +44,7 @@ public enum SessionLimits {
   /// Ends a session in which no message went either way for so long; a peer may have to read a slow disk.
   public static let idle = Duration.seconds(300)
   /// Time for one page of a scan to leave: a scan holds a view, and with it all that has been overwritten since.
+  ///
+  /// A low `server-rate-max` must therefore leave about 5 kB/s for each running `scan`, `ls` or `snapshot export`.
   public static let scanPage = Duration.seconds(60)
 }

@@ -5,6 +5,9 @@ extension StreamDiffClient {
   /// Makes a keyspace equal to a directory or a file of NDJSON.
   ///
   /// If a file cannot be read, the push sends all others, deletes nothing, and returns a result that is not complete.
+  ///
+  /// The transfer uses the default tunables and those of the server. `onWarning` gets notices, such as that of a
+  /// skipped socket.
   /// - Throws: `.refused` with the reason `.tooManyDeletions` if it would delete more than half of the keyspace.
   public func push(
     _ source: String, to keyspace: KeyspaceName = .default, options: PushOptions = PushOptions(),

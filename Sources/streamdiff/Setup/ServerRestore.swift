@@ -7,6 +7,11 @@ import StreamDiffTransport
 ///
 /// Until the data is complete it only adds files, and a failure removes them. The later steps are those of `adopt`, which
 /// can be repeated.
+///
+/// The copy may be of any age, because a backup of all keyspaces holds the grants and revocations. A token that is
+/// newer than both is refused, and the server logs its name; the line `reader KEYSPACE = CN=NAME` in `roles.conf`
+/// admits it again. A rule that was removed by hand after the copy comes back. With only `ca.key`, the operator's own
+/// rules are lost.
 struct ServerRestore {
   let installer: ServerInstaller
   private let copy: SetupCopy?

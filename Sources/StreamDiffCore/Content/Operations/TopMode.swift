@@ -1,4 +1,7 @@
 /// Who may enter the top directory of a pushed tree. No root covers it, so equal files have equal roots wherever they lie.
+///
+/// A pull gives this mode to a destination that it creates, and an existing one keeps its own. `push --repo` does not
+/// record it, so the destination of a private tree must be created with `mkdir -m 700` before such a pull.
 package struct TopMode: Hashable, Sendable {
   /// All rights of the owner, and those that the directory grants its group and others.
   package let bits: UInt16

@@ -10,6 +10,10 @@ import StreamDiffWire
 ///
 /// A stream makes each message on a thread that may block, and only when the connection has space for it. While a slow
 /// client reads, the call holds its view and the file's list of pieces, but no content.
+///
+/// A client should read all its open calls at once, because unread messages make further calls on the connection wait.
+/// A call that cannot send for `SessionLimits.scanPage` ends with DEADLINE_EXCEEDED, unless it waits for
+/// `server-rate-max`. A read costs its range, plus about 0.4 % of its offset for the list of pieces before it.
 struct FileService: Sendable {
   private static let name = "streamdiff.v1.Files"
   private static let dataBytes = 256 << 10
