@@ -1,4 +1,5 @@
 # tools/package writes this file beside the package. Install.md in the manual shows how to build and run the image.
+# For arm64, build .build-arm64/package with --platform linux/arm64.
 FROM debian:13-slim
 COPY streamdiff_*.deb /tmp/
 RUN apt-get -qq update \

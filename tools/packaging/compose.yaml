@@ -1,4 +1,5 @@
 # One server with tokens. "Containers" in the manual's Install.md has the commands.
+# To mount directories of the host instead, give them to user 65532, and link /setup/ca.key to /ca/ca.key before `init`.
 name: streamdiff
 
 x-image: &image

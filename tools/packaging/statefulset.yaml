@@ -1,4 +1,5 @@
 # A group of three. "Run on Kubernetes" in the manual explains the secret, and how to replace a volume or add members.
+# For clients in other namespaces, use full names in --peers and in the members' certificate.
 apiVersion: v1
 kind: Service
 metadata:

@@ -38,7 +38,7 @@ def command_lines():
 
 @pytest.fixture
 def chat(tmp_path):
-    [recipe] = [step for step in steps_of((MANUAL / "Monitoring.md").read_text()) if "notify.sh" in step.commands]
+    [recipe] = [step for step in steps_of((MANUAL / "Monitor.md").read_text()) if "notify.sh" in step.commands]
     subprocess.run(["sh", "-c", recipe.commands], cwd=tmp_path, check=True)
     with http.server.HTTPServer(("127.0.0.1", 0), Webhook) as server:
         server.timeout = 60

@@ -21,7 +21,7 @@ MEMBER_VARIABLES, ADMIN_VARIABLES = (
     dict(re.findall(r'\{name: (STREAMDIFF_\w+), value: "?([^"}]+)', part))
     for part in MANIFEST.split("kind: Deployment")
 )
-PAGE = (ROOT / "Sources/Documentation/Group.md").read_text()
+PAGE = (ROOT / "Sources/Documentation/Groups.md").read_text()
 
 
 class Cluster:
@@ -143,7 +143,7 @@ def cluster(tmp_path):
 
 def test_one_command_line_survives_a_lost_volume_and_growth(cluster):
     cluster.administer("streamdiff put k v --server streamdiff:7400")
-    assert cluster.execute(0, "streamdiff status").startswith("node 1")
+    assert cluster.execute(0, "streamdiff status").startswith("member 1")
     names = cluster.shell("openssl x509 -in certs/node.crt -noout -ext subjectAltName", cluster.environment)
     assert "DNS:localhost" in names and "IP Address:127.0.0.1" in names
 

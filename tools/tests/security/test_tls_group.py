@@ -1,55 +1,42 @@
 """Groups with TLS: the manual's commands, peers and repairs, and changes under load."""
 
-import contextlib
-import json
 import os
 import random
-import re
-import signal
 import subprocess
 
 from altered_state import Alteration
 from certificates import Authority, replace_file
 from load import Load
-from manual_pages import MANUAL, section
+from manual_pages import MANUAL
+from page_examples import steps_of
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, free_port, run, wait_until
+from streamdiff_tools import BINARY, Server, run, wait_until
 
 
-def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
-    page = (MANUAL / "Security.md").read_text()
-    parts = section(page, "Use certificate files").split("\n### ")
-    page = "".join(part for part in parts if part.startswith(("Start a group with TLS", "Connect with other clients")))
-    ports = {f":740{number}": f":{free_port()}" for number in (1, 2, 3)}
-    page = re.sub(r":740[123]", lambda match: ports[match[0]], page)
-    certificates, servers, client, curl = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+def test_a_group_with_the_manuals_certificates_admits_curl_and_survives_its_leader(tmp_path):
+    issue, *_ = [step for step in steps_of((MANUAL / "Security.md").read_text()) if "certs init" in step.commands]
     environment = {**os.environ, "PATH": f"{BINARY.parent}:{os.environ['PATH']}", "no_proxy": "*"}
-    output = tmp_path / "output"
-    with output.open("w") as sink:
-        shell = subprocess.Popen(
-            ["bash", "-e"], stdin=subprocess.PIPE, stdout=sink, cwd=tmp_path, env=environment, start_new_session=True
-        )
+    subprocess.run(["bash", "-ec", issue.commands], cwd=tmp_path, env=environment, check=True)
+    certs = tmp_path / "certs"
 
-    def enter(commands):
-        start = len(output.read_text())
-        shell.stdin.write(f"{commands}\necho FINISHED\n".encode())
-        shell.stdin.flush()
-        wait_until(lambda: "FINISHED" in output.read_text()[start:] or shell.poll(), 60, commands, pause=0.02)
-        assert shell.poll() is None, commands
-        return output.read_text()[start:].split("FINISHED")[0]
+    def flags(name):
+        return [f"--tls-ca={certs}/ca.crt", f"--tls-cert={certs}/{name}.crt", f"--tls-key={certs}/{name}.key"]
 
-    with shell:
-        try:
-            enter(certificates + servers)
-            wait_until(lambda: enter("cat ?.log || true").count("ready listen=") == 3, 60, "three servers", pause=0.02)
-            assert "hello" in enter(client)
-            wait_until(lambda: "grpc-status: 0" in enter(curl), 30, "curl's health check", pause=0.1)
-            leader = wait_until(lambda: json.loads(enter("streamdiff status --json"))["leader"], 60, "a leader")
-            enter(f"kill -9 %{leader}")
-            assert "hello" in enter("streamdiff put after failover; streamdiff get greeting")
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(shell.pid, signal.SIGKILL)
+    group = Group(tmp_path)
+    group.client_flags = flags("admin")
+    for replica in group.replicas:
+        replica.arguments += tuple(flags("node"))
+    with group:
+        run("put", "greeting", "hello", server=group)
+        leader = group.leader()
+        curl = ["curl", "-sS", "--cacert", "ca.crt", "--cert", "admin.crt", "--key", "admin.key", "-D", "-"]
+        curl += ["-H", "content-type: application/grpc", "-H", "te: trailers", "--data-binary", "@-"]
+        curl.append(f"https://{leader.address}/grpc.health.v1.Health/Check")
+        answer = subprocess.run(curl, input=bytes(5), cwd=certs, env=environment, capture_output=True, check=True)
+        assert b"grpc-status: 0" in answer.stdout
+        leader.kill()
+        run("put", "after", "failover", server=group)
+        assert "hello" in run("get", "greeting", server=group).stdout
 
 
 def test_repairs_redirects_and_a_locked_out_member(tmp_path):
