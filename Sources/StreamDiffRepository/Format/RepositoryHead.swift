@@ -9,6 +9,8 @@ package struct RepositoryID: RandomID {
 }
 
 /// The only mutable object of a repository: it lists the versions.
+///
+/// Each version adds about 45 bytes, and every machine fetches the whole head after each change.
 package struct RepositoryHead: Hashable, Sendable {
   package struct Version: Hashable, Sendable {
     package let number: UInt64

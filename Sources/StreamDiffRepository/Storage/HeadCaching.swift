@@ -1,4 +1,7 @@
 /// How long caches may keep `head`, the only object that changes for readers (RFC 9111 §5.2).
+///
+/// With the defaults, a release reaches a machine at most 17.5 s late: 5 s in a cache, and 1.25 intervals until its
+/// next poll.
 package struct HeadCaching: Equatable, Sendable {
   /// Lets a cache ask the origin twelve times a minute, however many machines poll.
   package static let standardAge: Duration = .seconds(5)

@@ -56,6 +56,8 @@ package final class RepositoryRelease: Sendable {
     return Catalog(repository, head, signer: nil, seen: SeenHead(head, stored: []), tag: nil)
   }
 
+  /// A client never creates a repository where it has seen one. A fresh CI runner has no such record, so the result
+  /// says whether the repository was created, and a job can fail on that.
   /// - Returns: `nil` if there is no repository, and this release may create one.
   func read(mayBeNew: Bool) async throws -> Catalog? {
     // Asked first, because another job on this host may create the repository meanwhile.

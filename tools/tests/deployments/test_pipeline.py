@@ -90,7 +90,7 @@ def test_two_pipelines_race_while_the_leader_is_killed(group, authority, outside
         wait_until(lambda: (tmp_path / "checking-good").exists() and "waiting" in said("good"), 90, "the first check")
         group.leader().kill()
         bad = start("bad")
-        wait_until(lambda: "tag canary has moved to v3" in said("good") or bad.poll(), 90, "the second push")
+        wait_until(lambda: "channel canary has moved to v3" in said("good") or bad.poll(), 90, "the second push")
         (tmp_path / "go-good").touch()
         assert good.wait(90) == 0, said("good")
         (tmp_path / "go-bad").touch()

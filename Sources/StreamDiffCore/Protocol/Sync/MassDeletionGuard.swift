@@ -1,4 +1,7 @@
 /// Detects a wipe that reaches a migration or a continuous copy in many small steps, such as a script that deletes key by key.
+///
+/// The count lives in memory, so a following push or pull that is restarted may accept what it has just refused.
+/// A deployment saves its refusal, and is always safe to restart.
 package struct MassDeletionGuard: Sendable {
   package struct Loss: Hashable, Sendable {
     package let deleted: Int

@@ -24,6 +24,9 @@ package struct ApplicationFile: Hashable, Sendable {
 }
 
 /// Why the application's files keep a machine from a release, and which lines of `HoldLifts` end that.
+///
+/// The readers of a repository send no reports, so there only the machine's log shows the hold. After the publisher has
+/// lifted it, the channel's previous version is the one that was held, and a rollback needs `--to`.
 package struct FileHold: Hashable, Sendable {
   package enum Reason: Hashable, Sendable {
     /// The live tree has a SQLite database that no version has.

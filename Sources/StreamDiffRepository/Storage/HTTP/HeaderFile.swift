@@ -3,6 +3,9 @@ import StreamDiffCore
 import StreamDiffSync
 
 /// The headers that a private web server demands, as lines of `Name: value`. They are secrets, so no message quotes them.
+///
+/// A shared cache does not reuse its answers to requests with `Authorization`, so every poll then reaches the origin.
+/// To avoid that, let the CDN check the header itself, or encrypt the repository instead.
 package struct HeaderFile: Equatable, Sendable, CustomStringConvertible {
   /// These frame a request or select the bytes of its response.
   private static let reserved: Set = [
