@@ -3,6 +3,9 @@
 /// Addresses are replicated state, so members that have all moved cannot reach a quorum to change them. The override applies
 /// until the group has committed the new addresses. It never falls back to a stored address: the directories may be clones,
 /// with the original group still running there.
+///
+/// `--peers` has to list every member, so one that will not come back gets an unused address, and is removed afterwards.
+/// A group of one needs only `--advertise`.
 public struct AddressOverride: Hashable, Sendable {
   /// The address of a member that the override does not name. Neither members nor clients connect to port 0.
   public static let unknownAddress = "unknown.invalid:0"

@@ -74,6 +74,8 @@ final class RolloutCache: Sendable {
     }
   }
 
+  /// No metric names a single machine. The channel moves last in a release in batches, so machines that already run the
+  /// candidate count as `behind`: an alert should use the problem `stalled`, and not that state.
   private static func report(
     _ status: RolloutStatus, of keyspace: KeyspaceName, to report: inout StatusReport
   ) {
