@@ -517,7 +517,7 @@ let package = Package(
 
 PACKS = "Sources/StreamDiffStorage/Packs"
 
-# One or more for each invariant in Packs.md.
+# One or more for each invariant in the doc comment of PackedEngine.
 PACK_MUTATIONS = [
     (
         "packs: a log takes the places of another",

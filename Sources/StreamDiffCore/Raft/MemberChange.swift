@@ -1,4 +1,7 @@
 /// What an operator asks of a group's members.
+///
+/// A list of members takes effect as soon as it is in the log (Ongaro §4.1), and a change of several voters passes
+/// through joint consensus (§4.3). The leader first checks that a majority of the new list is undamaged and reachable.
 public enum MemberChange: Hashable, Sendable {
   /// They receive the log, and count in no majority. A member that has moved gets its new address.
   case add([GroupMember])

@@ -30,6 +30,10 @@ extension RaftCore {
 ///
 /// The member first announces its damage, and then waits for a later report. Two members that find damage at the same time
 /// therefore do not each count on the other.
+///
+/// The other member may have damage that no read has met yet. When `RepairProgress` finds the repair futile, the
+/// withdrawn member therefore serves again, but only if it withdrew for unreadable bytes, and not for a wrong root. The
+/// file `withdrawn` records that cause.
 package struct WithdrawalRule: Sendable {
   private static let heartbeatsToAnnounce: Int = 2
 

@@ -3,6 +3,9 @@
 /// moves back.
 ///
 /// A group whose only voter is this replica leads from the start and waits for nobody.
+///
+/// A replica handles the messages that have arrived before its timers, so that a pause of the process alone starts no
+/// election.
 public struct RaftCore: Sendable {
   public enum Role: Hashable, Sendable { case follower, candidate, leader }
 

@@ -18,6 +18,10 @@ package enum Reconnection: Hashable, Sendable {
 ///
 /// The remaining voters take turns in the order of their ids, so that they do not split the vote. A turn fails if the others have
 /// not noticed the crash yet, or have longer logs. The turns therefore repeat at growing intervals.
+///
+/// A crash thus costs about four round trips instead of an election timeout. It goes unnoticed while a proxy or a
+/// socket unit keeps the leader's port open, until a new process answers there. Restarting such a proxy may cost one
+/// election.
 struct Succession: Sendable {
   /// Added to the round trip between the turns of two voters.
   private static let margin: Duration = .milliseconds(20)

@@ -7,6 +7,8 @@ import Synchronization
 ///     raft.commit      on the leader: from the proposal until a quorum has the entry
 ///       raft.append    on each member: until the entry is on its disk
 ///       state.apply    on each member: from the commit until the state has the entry
+///
+/// The trace context is never written to the log, so entries that are replayed after a restart have no spans.
 package final class EntryTraces: Sendable {
   private struct Entry {
     let id: EntryID

@@ -5,6 +5,10 @@ import Synchronization
 
 /// Reads the whole state once in each period, in small parts, and reports damage to the node. The node withdraws if another
 /// member can repair it. Otherwise an alarm tells the operator.
+///
+/// Roots are built from stored digests, so neither they, a push nor `verify PATH` reveal a corrupt value. Only a read
+/// does. The scrub also finds missing entries, but overlooks one whose neighbors changed before the Merkle tree was
+/// updated. In a group, the comparison of roots finds that one.
 final class ScrubWorker {
   private struct Content: Sendable {
     /// Passes that others made.

@@ -22,6 +22,11 @@ package struct VersionProgress: Sendable {
 ///
 /// All progress is in the replicated state. Every member therefore knows which keyspaces have work, and continues it
 /// when it becomes the leader.
+///
+/// Discarding, reverting and forgetting can touch every key, so they go in steps of about 1,024 records or 8 MiB. A
+/// revert that fills the disk fails, but continues when there is space, unless `version discard` cancels it. One that
+/// ends with another root than its target's is discarded. A version counts as forgotten as soon as its record is
+/// removed, and older ones read through its undo records until the leader has moved them.
 final class VersionWorker {
   private typealias Propose = (Command, @escaping ProposalCompletion) throws(ReplicaError) -> Void
 

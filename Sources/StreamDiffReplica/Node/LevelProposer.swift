@@ -3,6 +3,10 @@ import StreamDiffStorage
 
 /// Decides when a leader logs a feature level. The entry precedes every command that requires the level, so no command has to
 /// wait for its commit.
+///
+/// A level above the baseline is logged only if all members support it and the disks have room. Otherwise a command
+/// that would merely gain from it goes ahead without it. For a member that the leader has not reached since its own
+/// start, it assumes the release with which that member joined.
 struct LevelProposer {
   /// How often a leader checks whether the disks have room again.
   private static let retryInterval: Duration = .seconds(1)

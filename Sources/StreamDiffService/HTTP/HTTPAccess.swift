@@ -3,6 +3,9 @@ import StreamDiffSync
 import StreamDiffTransport
 
 /// Decides who may see the status over HTTP. Probes do not depend on it.
+///
+/// Over HTTPS, the client's certificate gives its role. Plain HTTP has the role `reader` with `--insecure`, or if the
+/// port is on loopback and `Host` is `localhost` or an IP address.
 struct HTTPAccess: Sendable {
   let listener: ServerAddress
   let hasTLS: Bool

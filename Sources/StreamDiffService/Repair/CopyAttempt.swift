@@ -9,6 +9,9 @@ import StreamDiffWire
 ///
 /// The leader says what the copy has to become. Every member that keeps the state of that moment can send the entries, and only what
 /// differs from the copy so far.
+///
+/// The copy is the next `state-N` directory. It starts from hard links to the old state, and replaces that only when it
+/// is checked and flushed. A repair pauses at the disk floor, because the log needs the remaining space.
 package struct CopyAttempt: Sendable {
   /// A whole copy, on disk.
   package struct Copy: Sendable {

@@ -3,6 +3,9 @@ import StreamDiffCore
 import StreamDiffTransport
 
 /// The configured limits on connections and transfers, lowered to what the process's open files and memory allow.
+///
+/// Other members have 32 connections beyond the limit, so that heartbeats and votes do not wait behind clients. A proxy
+/// between members that terminates TLS or HTTP/2 defeats that reserve.
 struct ClientLimits {
   /// A follower has a watch, a report and up to two requests open.
   private static let callsPerConnection = 4

@@ -8,6 +8,10 @@ import Synchronization
 ///
 /// The empty service name is liveness: SERVING until the server fails or stops. Named services are readiness: they also need
 /// a quorum, a usable state, a disk that responds, and a group that is not superseded.
+///
+/// A restart does not bring back a quorum, which is why liveness does not need one. Readiness ends after three election
+/// timeouts without a leader, or when the log's disk has not responded for 2 s plus half an election timeout. The only
+/// voter allows its disk 10 s.
 final class HealthMonitor: Sendable {
   private struct State {
     /// `nil` while the group forms, and while a repair reopens the replica.

@@ -2,6 +2,9 @@ public import StreamDiffCore
 import StreamDiffReplica
 
 /// Functions that a server calls at points in its life. One that exceeds `timeout` is cancelled and counts as failed.
+///
+/// Snapshot hooks run one at a time, and at most 16 wait. A replica that catches up runs the hook only for the newest
+/// snapshot that it replays. A single server is ready after its start hook, and a member of a group before it.
 public struct ServerHooks: Sendable {
   /// Runs once the replica knows its leader and has applied what is committed. The server already answers calls.
   /// `StreamDiffServer.start` waits for it; after an error it stops the server and throws.

@@ -7,6 +7,10 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// Takes and deletes a server's snapshots on its own thread, in the order of their marks. It outlives repairs.
+///
+/// A member misses a snapshot if it is short of disk space, or passes that index through a repair. It can miss a
+/// deletion too, which is what `snapshot delete --local` is for. A failed snapshot is removed, and earlier ones stay.
+/// If its initial flush has failed, the replica becomes read-only.
 final class SnapshotKeeper: Sendable {
   private static let period = Duration.milliseconds(250)
   /// Checkpoints that may wait for the thread. Each holds a view of the state.

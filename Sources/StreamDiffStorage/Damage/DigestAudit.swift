@@ -8,6 +8,10 @@ import Synchronization
 /// searches it for orphans. If it finds one, it fails, and the next refresh begins by restoring the records.
 ///
 /// A range that the search cannot read stays unsearched, unless `DigestProof` shows that it lacks no record.
+///
+/// A transfer or backup that depends on such a range fails with the read error. A conditional write of an unreadable
+/// key without a digest record waits until the read succeeds, or on a single server fails its condition if the value is
+/// damaged. Other reads, writes and repairs go on.
 final class DigestAudit: Sendable {
   private struct Progress {
     /// Beyond this many ranges, a search is remembered only if it adjoins one of them.

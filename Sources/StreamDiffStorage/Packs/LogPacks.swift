@@ -3,6 +3,12 @@ import Synchronization
 
 /// The packs in the directory of the log. They take the pieces of a batch before it becomes an entry, so that the log stores
 /// only places. The state links the same files, and so each piece is written once. Any thread may use this.
+///
+/// A pack that cannot be written fails no push: the log then stores the whole entry. A state that cannot link a pack
+/// writes one of its own, or else leaves the pieces to RocksDB, so a replay succeeds even on a full disk.
+///
+/// With only one copy of a piece, the log cannot restore it for the state. If a replay needs a damaged piece, the only
+/// voter refuses to start, and any other member is repaired.
 package final class LogPacks: Sendable {
   let files: PackFiles
   private let writer: PackWriter

@@ -2,7 +2,26 @@ import StreamDiffCore
 import Synchronization
 
 /// An engine whose pieces may lie in packs. The digest record of such a piece has a `PackPlace`, and the piece needs no
-/// entry record. Readers see entries as any engine has them. `Packs.md` explains the design.
+/// entry record. Readers see entries as any engine has them. Packs keep these invariants:
+///
+/// 1. Places are local. They never reach the wire, a root or an export, so members may store a piece differently.
+/// 2. A piece and its pack's name are durable before a record names them, so bad bytes are damage, and never a torn
+///    write.
+/// 3. Written bytes never change. Each append begins a new sector, and a restart or a failed write ends the pack.
+/// 4. A directory keeps a pack while a log segment, a flushed record, a reader or a transaction there can name it.
+/// 5. Only a scan of the records decides which pieces are live. Counters would be wrong, because a drop deletes a whole
+///    range, and a crash leaves packs that no record names.
+/// 6. The collector moves a record only if it still has the old place. Otherwise a deleted piece could return.
+/// 7. A fixed view holds no pack that was created after it opened, so a slow reader pins a bounded amount of space.
+/// 8. A pack's number is not reused while a record names it, since an operator may put a missing pack back.
+/// 9. Sharing a place with the history changes no entry, so members of all formats have the same roots.
+/// 10. A commit shares only the place that its source has at that moment. Otherwise it could name a pack that the
+///     collector has just emptied; see `SharedPlaces`.
+/// 11. The collector retires a pack only after it has also moved the records added since its scan; see `EmptyingPacks`.
+/// 12. A shared place counts once, and moves once. Beyond 2²² places in histories, the live bytes are overestimated.
+/// 13. A record keeps its place until a wrong checksum proves the loss. A missing pack or an I/O error may be
+///     temporary.
+/// 14. Only state format 5 has places in a history, because a reader of format 4 would not find those values.
 package final class PackedEngine: StateEngine {
   /// Added to the name of a clone until it has all its packs.
   package static let unfinishedSuffix: String = ".linking"

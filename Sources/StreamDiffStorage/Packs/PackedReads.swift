@@ -12,6 +12,9 @@ protocol PieceReads {
 }
 
 /// Presents the pieces in packs as entry records. A place takes precedence over an entry record with the same key.
+///
+/// For a client's pull, the server checks only the CRC32C of a packed piece, because the client checks its SHA-256. The
+/// scrub and `check` read packs out of order, which is slow on a spinning disk.
 struct PackedReads: EngineReads, PieceReads {
   enum Kind { case latest, cached, view }
 

@@ -4,6 +4,9 @@ import StreamDiffCore
 ///
 /// A collection or a healing may change that place before the commit, and then remove its pack. The commit therefore looks at the
 /// sources again if any batch was written meanwhile.
+///
+/// The history takes over the place of a replaced piece, and a revert gives it back. Neither reads the piece, because
+/// its key already holds its SHA-256. Damage there stays unnoticed until the scrub or a reader meets it.
 struct SharedPlaces {
   private struct Share {
     /// The store key of the committed digest record.

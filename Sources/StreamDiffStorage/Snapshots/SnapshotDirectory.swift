@@ -10,6 +10,9 @@ package import StreamDiffCore
 ///     INDEX.partial*/   being created or deleted; removed at the next start
 ///
 /// A rename publishes a snapshot, and another withdraws it. One thread at a time changes the folder.
+///
+/// A snapshot survives restarts and repairs. It pins up to one copy of the state as the live files are replaced, and
+/// shares any damage of those files. Where hard links are impossible, the files are copied.
 package struct SnapshotDirectory: Sendable {
   private static let manifestName = "/SNAPSHOT"
   private static let marksName = "/UNFINISHED"

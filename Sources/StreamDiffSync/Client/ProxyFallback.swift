@@ -6,6 +6,9 @@ import Synchronization
 ///
 /// Many machines set that variable for other programs, and reach their group directly. So the direct way goes first, until the
 /// proxy has proved better for a server.
+///
+/// The proxy is tried too once the direct way has failed or taken 300 ms. If both fail, the direct one decides the
+/// error. Members never use a proxy among themselves.
 struct ProxyFallback: Sendable {
   private typealias Outcomes = [Way: Result<RPCClient, any Error>]
   private enum Way { case direct, proxy }

@@ -7,6 +7,10 @@ import Synchronization
 /// Chooses the member that serves a client's linearizable reads, from the weights in a member's status.
 ///
 /// The choice only affects speed: a member that should not serve a read redirects it to the leader.
+///
+/// Without a zone, only `pull` and `verify` choose by weight, among the members that `--server` names by their listed
+/// address. Local reads and `--at` ignore zones. A running pull or scan stays on a member that becomes degraded or
+/// drained.
 final class ReadRouter: Sendable {
   /// How often a client with a zone checks its choice.
   private static let refreshInterval = Duration.seconds(5)

@@ -5,6 +5,9 @@ import StreamDiffWire
 import Synchronization
 
 /// Tells the server what a pull has deployed, on the connection that the pull already has. No failure here fails the pull.
+///
+/// A machine sends a report again until a majority has it. A pull that ends waits only half a second, so its last
+/// report may be on one member only.
 package final class PullReporter: Sendable {
   /// How often a follower looks at the progress of a transfer.
   private static let pollInterval: Duration = .seconds(1)

@@ -2,6 +2,11 @@ import Glibc
 import StreamDiffCore
 
 /// Builds the next tree of an atomic pull: it pulls into a hard-linked copy of the current tree, or of a kept one.
+///
+/// The application does not see the next tree, so new files get their final names at once there. An interrupted pull
+/// continues that tree, unless it was applying a patch. A half-patched tree is no version and would need a comparison,
+/// so the next pull links a new tree and applies the patch again. A full disk never leads to a comparison either,
+/// because that would fetch more.
 struct TreeBuilder {
   struct Build: Sendable {
     var result: PullResult

@@ -3,6 +3,10 @@ import StreamDiffService
 import StreamDiffTransport
 
 /// Installs the unit, the user and the token of `deploy --service`. Each step can be repeated.
+///
+/// The unit's `ExecStart` is the only record of the flags, so a second run keeps those that an administrator has edited
+/// there. It replaces other edited lines with a warning, and refuses a unit without the first line that marks it as
+/// generated. It restarts the service only if the unit or the token's addresses have changed.
 struct FollowerInstaller {
   private let target: ChannelReference
   private let installed: InstalledService

@@ -2,6 +2,8 @@ import StreamDiffCore
 import StreamDiffService
 
 /// Removes the unit and the token of `deploy --service`. It needs no server, and each step can be repeated.
+///
+/// It does not revoke the token. DEST, its user, drop-ins, and the directories in `/var/cache` and `/var/lib` stay.
 struct FollowerRemover {
   private let keyspace: KeyspaceName
   private let installed: InstalledService

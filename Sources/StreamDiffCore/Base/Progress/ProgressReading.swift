@@ -1,4 +1,7 @@
 /// What a transfer is doing at one moment, and how far it has come with that.
+///
+/// A transfer counts the content that differs, before compression. A push does so even for a patch, whereas a pull
+/// counts the bytes of the patch itself.
 package struct ProgressReading: Equatable, Sendable {
   /// The raw values are what users read.
   package enum Activity: String, Sendable {

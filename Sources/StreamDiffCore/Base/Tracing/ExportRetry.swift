@@ -26,6 +26,9 @@ package struct ExportFailure: Error, Sendable {
 }
 
 /// Decides when a batch of spans is sent again.
+///
+/// A retry can deliver a span twice. Other failures and a full queue drop spans, because tracing must not slow the
+/// process.
 package struct ExportRetry: Sendable {
   /// A batch that keeps failing for this long is dropped, so that it cannot hold up the later ones.
   package static let limit = Duration.seconds(300)

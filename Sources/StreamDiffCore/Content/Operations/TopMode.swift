@@ -18,6 +18,9 @@ package struct TopMode: Hashable, Sendable {
 
 /// The top modes of a keyspace's versions. A server stores them as one value in `KeyspaceName.reserved`, with a line for each
 /// change: the first version that has the mode, a space, and the mode in octal.
+///
+/// A push that names no mode changes nothing, so its version has the mode of the one before. The value needs no feature
+/// level, and travels in snapshots, exports and `repo backup --all`.
 package struct TopModeHistory: Hashable, Sendable {
   private struct Change: Hashable {
     let version: UInt64

@@ -6,6 +6,9 @@
 ///
 /// Angle brackets appear only around the name of a verified certificate. The text is printable ASCII within
 /// `KeyspaceWriter.maximumNameBytes`, so it is stored unchanged.
+///
+/// Only the leader writes the brackets, and it replaces those in a client's text with `?`, so a client cannot pose as
+/// another.
 package enum WriterText {
   /// Holds the longest common name (64, RFC 5280 appendix A.1), and leaves space for a mirror's text.
   private static let nameBytes: Int = 72

@@ -4,6 +4,10 @@
 /// after it. But the sender's deltas make the leader read the right old pieces: first the dropped pieces of a file in
 /// file order, to sign them, and then again those that a delta copies from. The selector learns from these reads, or
 /// from the `PatchOrigins` of a push that came as a patch.
+///
+/// A leader with slow followers therefore asks even a nearby sender for deltas. If the sender declines, large and
+/// renamed files may travel unpatched. A base leaves out the keys that earlier commands of the round have replaced,
+/// because a follower may have applied those commands.
 package struct BaseSelector: Sendable {
   /// The pieces of an old file that the session has read.
   private struct OldFile {

@@ -8,6 +8,8 @@
 ///
 /// The origins are kept in segments. The first ones stay in memory, and later ones go to a store. Commands come in the order
 /// of the patch, so each stored segment is loaded once.
+///
+/// Without space for that store, the pieces beyond about 8 GiB travel without a base.
 package struct PatchOrigins: Sendable {
   /// Complete segments that stay in memory, those that are loaded at a time, and those in the store. Later pieces are
   /// not traced.

@@ -1,4 +1,8 @@
 /// An append in which the operations of some entries travel as an `EntryPatch`. Raft never sees one.
+///
+/// A follower rebuilds entries from the content that it has applied, and does not wait for more. If it lacks a key, or
+/// the result has a wrong SHA-256, it gives Raft an empty append that follows the lost entries. Raft refuses that like
+/// any gap, and the leader sends them again without patches.
 public struct PatchedAppend: Hashable, Sendable {
   /// Replaces the end of one entry's payload.
   package struct Patch: Hashable, Sendable {

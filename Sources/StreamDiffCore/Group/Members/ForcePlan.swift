@@ -1,4 +1,8 @@
 /// Decides what `--force-new-group` does, from what the former members have answered.
+///
+/// It refuses while a majority of voters runs without this member, if the group has a successor that the flag does not
+/// name, and if the group has removed this member. At another address, the new group fences nobody, so each refusal is
+/// only a warning. A survivor with damaged data may be forced, but one that has diverged or was left behind may not.
 package struct ForcePlan: Sendable {
   /// Why the replica must not be forced. Nothing has changed.
   package enum Refusal: Error, Hashable, Sendable, CustomStringConvertible {

@@ -3,6 +3,10 @@
 /// until a group has it in its list. With both `--peers` and `--join`, a replica forms the group unless it learns that one exists.
 ///
 /// Each writes the list down, durably, before it says hello with it and before its first vote.
+///
+/// If all founders have lost their disks, they wait two seconds for a member that was added later, and then form a new,
+/// empty group. The data of such a member comes back only if the operator stops the founders, empties their
+/// directories, and forces a new group from it.
 public struct GroupFormation: Hashable, Sendable {
   public enum Step: Hashable, Sendable {
     /// Others are missing or disagree: `waiting` names them.

@@ -1,6 +1,10 @@
 /// Who the other replicas are, as far as one replica knows. It is asked about each hello that arrives, and told each promise.
 ///
 /// Promises are remembered in memory only: after a restart, a replica learns them again from the hellos of others.
+///
+/// Members exchange their promises once a second. One that has fallen short of its own notes that on disk, and from
+/// then on neither votes nor acknowledges. A replica that is only in a newer list of members gets answers, but does not
+/// count in votes.
 public struct PeerRoster: Hashable, Sendable {
   /// What another replica is to this one.
   public enum Standing: Hashable, Sendable {

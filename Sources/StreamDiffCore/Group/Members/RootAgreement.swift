@@ -2,6 +2,9 @@
 ///
 /// A mark in the log asks every replica for its root at that entry. Each tells it to whoever leads; the leader may propose as the
 /// verdict what a majority of voters has found. From the verdict, every replica learns whether its own state is right.
+///
+/// If no root can reach a majority, the leader raises an alarm and refuses repairs. If too few members are healthy to
+/// judge, the leader offers its own state as unjudged; see `RepairTarget`.
 public struct RootAgreement: Sendable {
   /// What is known of this replica's state.
   public enum Standing: Hashable, Sendable {

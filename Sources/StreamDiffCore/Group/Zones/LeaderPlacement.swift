@@ -1,5 +1,8 @@
 /// Decides when a leader hands over because it is degraded, its zone is drained, or it is cut off from a migration's store.
 /// Leadership never moves back by itself.
+///
+/// A drained member hands over whenever it wins an election. A push that saturates the leader's link can move
+/// leadership too, and then resumes on the new leader.
 package struct LeaderPlacement: Sendable {
   /// The shortest time between two transfers away from degraded leaders, for the whole group.
   private static let cooldown = Duration.seconds(60)

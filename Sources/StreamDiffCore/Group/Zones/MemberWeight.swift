@@ -55,6 +55,10 @@ package struct WeightThresholds: Hashable, Sendable {
 ///
 /// Both ends of a bad link measure the same. Judging a member by its best quorum tells them apart: a member in a healthy zone
 /// can do without that link, and one in the degraded zone cannot.
+///
+/// A healthy member's weight is max(0.1, 1 − latency / 1 s). Weights describe the network between members, and not the
+/// path from a client. A zone that holds a quorum is therefore never degraded, and loss beyond a TCP proxy shows only
+/// as latency.
 package struct WeightEstimator: Sendable {
   /// A degraded member keeps weight 0 until it has been healthy for so long.
   private static let recovery = Duration.seconds(5)

@@ -4,6 +4,9 @@
 ///     delete /uploads/     the machine may also delete them if the version does not fit
 ///
 /// The file is part of the version, so it reaches a machine by every route, and the version's root covers it.
+///
+/// A machine reads it from the source, and only when it would hold, so it needs no disk space, and no `--exclude` hides
+/// it. An invalid file lifts nothing.
 package struct HoldLifts: Sendable {
   package enum Verb: String, Sendable {
     case leave

@@ -1,5 +1,8 @@
 /// What has happened since the service last worked, on whichever trees. It tells a machine that was already down from one that
 /// the way back has taken down.
+///
+/// Only the machine knows when its trouble began. One that was already down switches without a turn, and the leader
+/// neither waits for it nor counts its failure.
 struct ServiceOutage: Sendable {
   /// Checks that fail for this long are more than the failover of a database.
   private static let lastingTime: Duration = .seconds(30)

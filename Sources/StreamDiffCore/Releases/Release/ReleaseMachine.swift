@@ -12,6 +12,13 @@
 /// after any action, since all lasting state is in the tags.
 ///
 /// A repository has no reports. There the machine only reads, pushes, compares and moves, and its last wait ends at once.
+///
+/// If the channel has moved since the job began, a move to a lower number or a removal stops the job. A move past the
+/// job's version overtakes it. After any other move, the job runs the deletion guard against the channel's new version,
+/// and goes on. If other pushes displace its version before the move, it pushes again, up to five times.
+///
+/// Content that equals the channel's makes no version, but the job still repairs known damage and waits. A job never
+/// moves a channel down, so with `--via`, canaries at a higher number get that content as a new version.
 package struct ReleaseMachine: Sendable {
   /// What the running `read` is for.
   private enum Purpose {

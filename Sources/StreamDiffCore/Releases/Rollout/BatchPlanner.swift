@@ -2,6 +2,11 @@
 ///
 /// Only the `BatchRollout` is replicated. A new leader makes a new planner, which finds the batch in the reports, and starts
 /// its bake and its timeout again.
+///
+/// The next batch opens when no connected machine is switching or baking, every machine of the batch has a result, and
+/// the bake has passed on the leader's clock too. After an election, a machine that has timed out may count twice. A
+/// candidate advances only on a complete list of machines, and is dropped if the list stays incomplete for the timeout.
+/// The way back needs no complete list.
 package struct BatchPlanner: Sendable {
   private typealias Participant = BatchParticipant
 

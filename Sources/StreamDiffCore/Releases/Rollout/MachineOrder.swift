@@ -1,4 +1,6 @@
 /// Identifies a machine among all reports.
+///
+/// Clients without certificates share one identity, and clones count as one machine.
 package struct MachineKey: Hashable, Sendable {
   package let keyspace: KeyspaceName
   package let identity: ReporterIdentity

@@ -2,6 +2,8 @@
 ///
 /// The member that receives a report measures this, because a process that hangs or keeps dying cannot. The result travels
 /// with the report, so it outlasts an election and a change of members.
+///
+/// A running `--check` or `--exec` shows no progress.
 package struct Standstill: Hashable, Sendable {
   /// A machine that has been behind for this long without progress needs a person.
   package static let defaultLimit: Duration = .seconds(600)

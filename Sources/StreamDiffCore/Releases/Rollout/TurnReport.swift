@@ -1,4 +1,7 @@
 /// The part of a machine's report that concerns rollouts in batches. A machine that cannot take turns has none.
+///
+/// A machine's place in the order is a hash of its name and its token. The highest bit is clear if it was unhealthy or
+/// held when the phase began, so those machines go first.
 package struct TurnReport: Hashable, Sendable {
   /// How far the machine has come towards the version of a phase. In the order of rollout.proto.
   package enum Standing: String, NumberedCase, Sendable {

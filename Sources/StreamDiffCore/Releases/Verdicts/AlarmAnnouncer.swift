@@ -2,6 +2,9 @@
 ///
 /// An alarm begins once it has been seen for a while, also with gaps. It ends once it has stayed away for a time that grows with
 /// each relapse, so a flapping alarm simply stands. `AlarmTopic` says which member speaks.
+///
+/// Each member announces the alarms about itself, so every survivor reports a lost quorum. A member that has restarted
+/// does not announce the end of its earlier alarms.
 package struct AlarmAnnouncer: Sendable {
   package struct Announcement: Hashable, Sendable {
     /// As it was last seen.

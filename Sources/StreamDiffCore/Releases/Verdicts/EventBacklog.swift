@@ -1,4 +1,7 @@
 /// The events that wait for a slow hook.
+///
+/// When it is full, the oldest event gives way, but not the latest of a keyspace's verdict or of an alarm. A stop drops
+/// them all.
 package struct EventBacklog: Sendable {
   /// Something whose latest event tells its present state.
   private enum Subject: Hashable {

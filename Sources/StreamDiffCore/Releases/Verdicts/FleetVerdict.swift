@@ -2,6 +2,9 @@
 ///
 /// This is the only place that decides it: `health`, `status`, the page, the log, the event hook and the metrics show the result.
 /// A machine that downloads, bakes, waits for its turn or has stopped cleanly needs no attention.
+///
+/// Just after a member's start, its machines count by their last reports, and not as silent. `health NAME` does not
+/// call a keyspace healthy on such evidence, but waits until they have reported again or their time has passed.
 package struct FleetVerdict: Hashable, Sendable {
   package static let defaultLagLimit: Duration = .seconds(300)
   /// The most problems that an output lists. Machines choose their channels, so there may be thousands.

@@ -1,5 +1,8 @@
 /// What the replicated state remembers of dropped keyspaces, so that their ids are not reused and a push that began before a
 /// drop cannot create the keyspace again with a part of its entries.
+///
+/// Running pulls and scans finish with the old content. A later write creates a keyspace with a new id, so a retried
+/// drop cannot remove it.
 public struct DropHistory: Hashable, Sendable {
   /// How many names are remembered. Each drop rewrites the whole record, at most 35 kB.
   package static let capacity = 256

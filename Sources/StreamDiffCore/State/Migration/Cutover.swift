@@ -1,4 +1,4 @@
-/// One attempt to change a migration's owner, in either direction. See <doc:MigrationDesign>.
+/// One attempt to change a migration's owner, in either direction. OtherCopies.md has the rules.
 ///
 /// The driver performs `step` under `watchdog`, passes what happened to `receive`, and repeats until the step is `end`.
 /// It copies nothing else meanwhile. Every path from a committed freeze leads through `switchOwner` or `thaw`.

@@ -15,7 +15,7 @@ public enum MigrationPhase: String, Sendable {
   case finished
 }
 
-/// The replicated state of one migration, and its transitions. See <doc:MigrationDesign>.
+/// The replicated state of one migration, and its transitions. OtherCopies.md has the rules.
 package struct MigrationRecord: Hashable, Sendable {
   /// How well the copy has been verified.
   package enum Stage: UInt8, Sendable { case copy, tail, shadow }

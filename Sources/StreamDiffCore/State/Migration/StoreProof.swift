@@ -1,5 +1,4 @@
 /// The group's evidence that a store still has everything that the group copied from it or acknowledged for it.
-/// See <doc:MigrationDesign>.
 ///
 /// After a coordinator has read or written an owning store, it raises the store's `StoreMark` on each shard that still has
 /// the recorded one, and commits the new mark here. Only then does it commit the copy, or answer the client. A store that

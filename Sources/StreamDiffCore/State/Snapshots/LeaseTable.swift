@@ -16,6 +16,9 @@ public struct SnapshotLease: Hashable, Sendable {
 }
 
 /// The leases of one replica. A lease that has ended never becomes valid again.
+///
+/// A reader whose lease has ended fails, so that it never continues from another state. Only `restore` and `snapshot
+/// rollback` take a new lease, from any member that has the snapshot.
 package struct LeaseTable: Sendable {
   package static let duration = Duration.seconds(30)
   package static let capacity = 1024

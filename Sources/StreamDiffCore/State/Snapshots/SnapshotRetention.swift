@@ -1,4 +1,7 @@
 /// Decides which automatic snapshots a replica releases.
+///
+/// The leader's settings decide when snapshots are taken, but each member's own decide how long they stay. One that
+/// still has a pack which the live state has lost is kept, so that an operator can copy the pack back.
 package struct SnapshotRetention: Sendable {
   package struct Candidate: Sendable {
     package let index: LogIndex

@@ -1,4 +1,7 @@
 /// What a backup knows about the version numbers of a keyspace, so that a restored keyspace uses none of them again.
+///
+/// Machines may know numbers that the backup lacks, and an old number must never name other content. Numbers do start
+/// again in a keyspace that is dropped and created anew, and in a data directory that was put back from a copy.
 package struct LastVersion: Hashable, Sendable {
   /// No keyspace is expected to average more versions in a second.
   private static let versionsPerSecond: UInt64 = 100

@@ -1,5 +1,13 @@
 /// A versioned keyspace while one command changes it. It keeps the stored entries, the undo records and the version records
 /// consistent with each other; `StateMachine` decides whether a command may change them.
+///
+/// A push writes in place. Staging it elsewhere would write each new value twice, and the history would still need undo
+/// records. RocksDB's checkpoints would not do either: they are local to a member, so the group root and repairs would
+/// miss them. Until its first version, a keyspace saves no undo records, and readers treat it as missing.
+///
+/// No undo record is ever skipped. A piece with a wrong checksum is saved as lost, under the true digest from its key.
+/// Any other failed read halts the replica until the read succeeds or a repair replaces its state. A replica with the
+/// last copy therefore reads such values before it proposes to replace them.
 struct VersionedKeyspace {
   let keyspace: KeyspaceRecord
   let history: KeyspaceRecord

@@ -6,6 +6,10 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// `streamdiff.v1.Group/Heal`: finds the damaged values of a keyspace on this replica, and takes intact ones from the client.
+///
+/// Healing needs no log entry, so it works on a read-only or withdrawn member. A member refuses it if it has diverged,
+/// was left behind or is below the disk floor. `check` still reports a healed value's old bytes in a blob file, until a
+/// compaction rewrites that file.
 struct HealService: Sendable {
   private static let reportPeriod: Duration = .seconds(1)
   /// A response stops listing entries at this size of keys and values, so that the answer fits a message.

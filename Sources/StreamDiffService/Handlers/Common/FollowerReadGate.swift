@@ -6,6 +6,9 @@ import StreamDiffStorage
 import Synchronization
 
 /// Decides whether a follower serves a linearizable read itself. A read that it declines takes the usual path to the leader.
+///
+/// It declines if clients should skip this member, if it cannot catch up within an election timeout, if it is being
+/// repaired or its disk has failed, and while the keyspace is being migrated.
 struct FollowerReadGate: Sendable {
   let replica: Replica
   let zones: ZoneMonitor

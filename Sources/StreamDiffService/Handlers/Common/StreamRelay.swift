@@ -5,6 +5,8 @@ import StreamDiffWire
 
 /// Joins a client's stream with the same call at the leader. Each direction takes a message only when it has passed on the
 /// one before, so flow control reaches from end to end.
+///
+/// The leader sees the follower's address.
 struct StreamRelay: Sendable {
   let client: ServerStream
   let opening: ServerStream.Opening

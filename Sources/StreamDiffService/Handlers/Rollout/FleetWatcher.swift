@@ -6,6 +6,10 @@ import StreamDiffTransport
 import Synchronization
 
 /// Turns the moves of channels and the changes of verdicts into events, while this replica leads.
+///
+/// The member that has proposed a move announces it, so a leader that dies at that moment announces nothing. Nothing
+/// about events is stored: a new leader repeats the standing problems, but does not know of one that has ended during
+/// the election.
 final class FleetWatcher: Sendable {
   private let survey: RolloutSurvey
   private let logger: Logger

@@ -10,6 +10,10 @@ import Synchronization
 ///     rollout-reports   streamdiff.v1.CollectResponse, with the member's own reports
 ///     rollout-copies    streamdiff.v1.ShareRequest; the last one of each member has its standing
 ///     rollout-orders    streamdiff.v1.CollectResponse, with the orders
+///
+/// A member saves reports within a second, plus a second for each 1,000, and when it stops. If a file is damaged, it
+/// warns and starts without it. Running machines report again, but a single server then loses its silent machines and
+/// single pulls.
 final class ReportFile: Sendable {
   /// In the order in which they are loaded.
   enum Part: String, CaseIterable { case reports, copies, orders }

@@ -6,6 +6,9 @@ import StreamDiffWire
 /// Keeps a push from inheriting values that the last copy knows to be damaged. A comparison of digests cannot find them.
 ///
 /// A refusal has the reason `knownDamage`, after which the sender heals what it can. Without known damage, nothing is read.
+///
+/// The list of known damage is bounded, and a restart loses it. If it may be incomplete, the gate has all of the
+/// keyspace's newest content read instead; see `DamageMark`.
 struct DamageGate: Sendable {
   let replica: Replica
   let keyspace: KeyspaceName

@@ -4,6 +4,9 @@ import StreamDiffWire
 import Synchronization
 
 /// Sync sessions of a server: queues those beyond its limit, and lists the running ones for `Group.Status`.
+///
+/// No download is interrupted to make way for another. While sessions wait, only one that is idle is ended, and waiting
+/// for a rate limit does not count as idle. A pull waits for its slot indefinitely.
 public final class SyncRegistry: Sendable {
   typealias Kind = TransferQueue.Kind
 

@@ -10,6 +10,11 @@ import Synchronization
 ///
 /// A push to an unversioned keyspace is encoded soon after its seal, so that its views can be released. Versions are encoded
 /// when followers watch or a receiver asks, for `SavedSteps`, and as a `FirstCopy`. A repair opens a new replica, and so starts with an empty cache.
+///
+/// A keyspace without versions has a chain of up to 16 patches, one for each push, which a put, a restart or a repair
+/// ends. Such a chain can hold content that a later push has deleted. The old content is gone once a push is encoded,
+/// so patches are prepared only for the last four selections of files that were served. Any other partial pull
+/// compares.
 final class RootPatchKeeper: Sendable {
   /// The time from a seal to its encoding, unless a receiver asks sooner. It lets the push finish first.
   static let delay = Duration.seconds(1)

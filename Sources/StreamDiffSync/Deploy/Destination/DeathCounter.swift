@@ -6,6 +6,9 @@ import Synchronization
 ///
 /// A link reaches the disk with the file system's journal, so an ordinary update needs no sync for it. It exists only during
 /// an attempt, and after a death. Errors are ignored, because the record must not keep a full disk from going back.
+///
+/// A power cut within the file system's commit interval may lose the mark. `--check` and `--exec` count their own
+/// starts; see `AttemptRecord`.
 final class DeathCounter: Sendable {
   private static let name: String = "deaths"
 

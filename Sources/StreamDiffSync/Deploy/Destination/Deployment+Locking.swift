@@ -2,6 +2,10 @@ import Glibc
 import StreamDiffCore
 
 /// Extends the lock of a deployment to other hosts. All functions block.
+///
+/// NFS locks a directory only within one host, so a deployment also locks a file. That needs a mount without `nolock`,
+/// `local_lock` and `nocto`. The tests only imitate NFS. `deploy --once` waits up to 10 minutes for the lock, because
+/// containers that share a volume start together.
 extension Deployment {
   private static let lockName: String = "\(state)/lock"
 

@@ -5,6 +5,8 @@ import StreamDiffCore
 ///
 /// It changes just before `current` does, so that no request finds an asset in neither tree, and so that it never names a version
 /// which the switch withdraws. A pull that is killed in between leaves it on the live tree.
+///
+/// The link keeps no tree from being removed, and goes before its tree does.
 extension Deployment {
   static let previousLink = ".streamdiff-previous"
 

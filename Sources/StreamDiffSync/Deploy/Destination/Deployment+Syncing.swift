@@ -3,6 +3,9 @@ import Glibc
 import StreamDiffCore
 
 /// Makes changes durable, if possible without waiting for the application's writes. All functions block.
+///
+/// A tree and its seal are durable before the switch, and the switch is durable before `--exec` and the report. What
+/// the application has written to excluded or shared files has no such guarantee.
 extension Deployment {
   /// What the next tree needs before it becomes the current one.
   /// - Parameter isChecked: whether `--check` has run, which may have added files.

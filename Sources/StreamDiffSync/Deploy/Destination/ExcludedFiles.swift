@@ -2,6 +2,9 @@ import Glibc
 import StreamDiffCore
 
 /// The entries of a tree that `--exclude` passes on to the next tree, at one moment. Calls block.
+///
+/// Each is a hard link, made before `--check` and renewed just before the switch. Without root, a pull can neither link
+/// another user's files nor remove what is in that user's directories.
 struct ExcludedFiles: Sendable {
   let tree: String
   /// The inode of each file, and 0 for each directory.

@@ -4,6 +4,8 @@ import StreamDiffCore
 /// Finds the excluded files of a tree that are unsafe under a second name.
 ///
 /// SQLite finds a database's journal by its path. With two paths, two processes keep separate journals for one file.
+///
+/// It looks for locks and journals, but cannot see the locks of other hosts or PID namespaces.
 struct FilesInUse: Sendable {
   static let journals: [String] = SQLiteLog.suffixes
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]

@@ -2,6 +2,10 @@ import Glibc
 import StreamDiffCore
 
 /// Keeps the links from a tree to `DEST/shared`. It never moves or changes data, which a program may be using. Calls block.
+///
+/// A shared path is a link even if the version has entries there. It stays shared without the flag, until somebody
+/// removes its link from the current tree. A missing path is created as a directory if it ends in `/` or its name has
+/// no dot.
 struct SharedLinks {
   let deployment: Deployment
   let shared: [LocalPaths.Shared]

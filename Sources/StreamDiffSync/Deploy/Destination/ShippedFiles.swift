@@ -6,6 +6,9 @@ import Synchronization
 /// reads the latter. Calls block.
 ///
 /// In a tree without a seal, every entry counts as shipped. The pull then compares it like any other.
+///
+/// Added files alone cause no new tree, except with `pull --checksum`. A shipped file is fetched again without being
+/// read if it has over 1 MiB and its size has changed, and also if it has got a set-id bit.
 final class ShippedFiles: Sendable {
   private struct Listing: Sendable {
     let entries: [[UInt8]: SealedEntry]

@@ -11,6 +11,9 @@ import StreamDiffCore
 ///     hash of the path u64 | hash of the modification time u32 | hash of the size u32
 ///
 /// It takes a later seal for a missing one, and reads the tree instead.
+///
+/// If a file's size, time or mode differs from the seal just before the switch, the pull repairs the tree and runs
+/// `--check` again.
 struct TreeSeal: Sendable {
   private static let magic: [UInt8] = Array("SDSEAL02".utf8)
   private static let firstMagic: [UInt8] = Array("SDSEAL01".utf8)

@@ -6,6 +6,8 @@ import StreamDiffCore
 ///
 /// Such a tree is first renamed to `trees/.sorting-NAME`, then emptied of the other files, and then renamed again. That needs no
 /// disk space, and keeps the files of a program that still runs there.
+///
+/// The files lose their set-id bits there. A mount inside the tree moves along.
 struct UnversionedFiles {
   static let directory: String = "\(SetAside.directory)unversioned/"
   private static let sortingPrefix: String = ".sorting-"

@@ -7,6 +7,8 @@ import Synchronization
 /// Together they take at most `limit`, and no more than the space that they leave free. The file that was used least
 /// recently goes first, even if a receiver is still reading it. Expendable files take only the space that the others leave,
 /// and go before them. Each read of a file that this process has written is checked against checksums in memory. Calls block.
+///
+/// A patch only saves time, so a member removes these files before it refuses any write.
 package final class PatchFiles: Sendable {
   /// A patch does not fit the budget, or its file was removed to free disk space.
   package struct NoSpace: Error, CustomStringConvertible {

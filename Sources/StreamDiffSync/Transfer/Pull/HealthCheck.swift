@@ -1,6 +1,9 @@
 import StreamDiffCore
 
 /// The command that tells whether the service on a tree works.
+///
+/// After `--exec`, a machine repeats it until it succeeds or `--exec-timeout` has passed, which begins again at each
+/// start of `deploy`. Only its standard error goes to the log.
 package struct HealthCheck: Sendable {
   /// The time for `--exec` and the first successful check together.
   let startTimeout: Duration

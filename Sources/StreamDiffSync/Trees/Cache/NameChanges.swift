@@ -7,6 +7,11 @@ import StreamDiffCore
 /// They explain a new stamp if the file had the known stamp just before the first one, and its change time was never later than
 /// the end of the latest one. That misses an edit which keeps the size and the modification time, if it falls between the `stat`
 /// before a change and the next tick of the kernel's clock after it.
+///
+/// Such an edit lives on in later versions, until `verify` finds it or `pull --checksum` repairs it. On NFS, the gap
+/// grows by as much as the server's clock is behind, and a clock that is ahead makes the next build read the files
+/// again. For an archive, the gap lasts from the scan of the next tree to the end of its download. Any edit after that
+/// scan reaches the version that is being built, which shares the file.
 struct NameChanges: Sendable {
   /// The changes of one inode.
   private struct Series {

@@ -4,6 +4,11 @@
 ///       └─▶ goBack: link ─▶ keptTree ─▶ fetch ─▶ editedTree ─▶ fallBack; each may lead to exec
 ///
 /// A parameter `channel` is `TurnRules.comparableVersion`.
+///
+/// The way back runs `--exec`, but not `--check`, and takes the excluded files along from the failed tree. Only a
+/// locked SQLite database among them delays it. The machine then skips the failed version, even after a reboot, and
+/// repairs no edits until its source offers another one. Without any good version, it stays on the new tree and repeats
+/// the command.
 package struct Activation: Sendable {
   typealias Action = DeploymentAction
 

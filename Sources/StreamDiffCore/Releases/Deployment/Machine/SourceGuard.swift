@@ -21,6 +21,15 @@ package struct SourceQuery: Sendable {
 
 /// Decides whether a pull may follow its source. A server that was restored has lost writes, of which the destination may
 /// be the only copy.
+///
+/// A machine holds until that server offers the running content, or a version that was published or tagged after the
+/// restore. The version that a restore adds does not count until a tag moves to it. A forced group, a copied data
+/// directory and a detached mirror count as restores. The deletion guard applies to the first switch after a hold, and
+/// the former tree stays regardless of `--keep`.
+///
+/// A machine cannot connect the two histories, and goes on holding, if the group was built anew by pushes, if it was
+/// restored from a group that the machine never followed, or if the restored keyspace has no versions and other
+/// content.
 package struct SourceGuard: Sendable {
   /// What a pull does at a server that does not continue the followed history.
   package enum Policy: Sendable {

@@ -1,4 +1,8 @@
 /// A machine's share of `--spread`. A round that is repeated does not wait again.
+///
+/// The share comes from a hash of the machine's name, so it needs no coordination, but two machines may switch
+/// together. The pull holds the lock on DEST meanwhile, and a restart begins the delay again. A first deployment, a
+/// repair and a move to a lower number do not wait. A revert has a new number, and does.
 struct SwitchDelay: Sendable {
   private struct Deadline {
     /// `nil` after the machine has given up the content for which it waited. The next target inherits the time.
