@@ -7,6 +7,9 @@ import Synchronization
 /// Proposes the deletion of keys that are due, one batch at a time and for each keyspace in turn.
 ///
 /// Every member follows the heads of the queues, so that it can report them and continue at once as the leader.
+///
+/// With one small batch in flight, another write waits for at most one. A large backlog still slows other writes. Keys
+/// also expire below the disk floor, which is why a server accepts refreshes there, but no first deadline.
 final class ExpiryWorker {
   private struct Content: Sendable {
     /// The earliest deadline that each keyspace has got since the last step.

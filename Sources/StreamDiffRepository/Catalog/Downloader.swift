@@ -3,6 +3,10 @@ package import StreamDiffSync
 import Synchronization
 
 /// Downloads immutable objects and their ranges, and fetches only what earlier downloads have not saved.
+///
+/// If bytes from a web server, from several responses or from a file fail their SHA-256, they are fetched once more,
+/// and only a second failure counts as damage. That request has `no-cache`, and for a web server also the query
+/// `?fresh=MINUTE`, because many caches ignore the header.
 package final class Downloader: Sendable {
   /// A smaller download is not worth a file.
   private static let leastSavedBytes: Int = 16 << 10

@@ -53,6 +53,8 @@ package struct SeenHead: Hashable, Sendable {
 ///
 /// Disks may take turns in a directory. The key's file holds the head of the present repository, and each of the disks has
 /// a file of its own besides. A repository joins them only if the user creates or accepts it at that path.
+///
+/// Whoever controls that path can present any of the accepted disks. An S3 or web address holds only one repository.
 final class HeadMemory: Sendable {
   struct Record: Sendable {
     let seen: SeenHead

@@ -1,4 +1,7 @@
 /// The dates of a repository's versions, corrected for writers whose clocks were wrong.
+///
+/// One wrong clock must not make every backup look old, so a step of over 100 days counts as no time. A shorter jump
+/// cannot be told from a real pause.
 struct VersionClock {
   /// By how many seconds two clocks may differ.
   static let tolerance: UInt64 = 60

@@ -4,6 +4,8 @@ import StreamDiffCore
 ///
 /// After a restore of the storage, a publisher without any record builds on the restored head, and no report tells it that
 /// the machines refuse. `deploy` therefore follows again once its channel names a version that was signed after all others.
+///
+/// Until then, it follows no move to a version from before the restore.
 struct FollowedHead: Sendable {
   private static let wordsOfSeenHead: Int = 5
 

@@ -2,6 +2,10 @@ package import StreamDiffCore
 package import StreamDiffSync
 
 /// Pulls a keyspace from a repository, with the destinations and guards of a pull from a server.
+///
+/// It does without a damaged or unavailable patch. After any other damage, each file has either its old or its new
+/// content. It needs to write only to DEST: if `TMPDIR` is read-only or too small, it uses unnamed files on DEST's file
+/// system.
 package struct RepositoryPull: Sendable {
   package struct Result: Sendable {
     package let keyspace: KeyspaceName

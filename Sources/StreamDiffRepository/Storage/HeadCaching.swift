@@ -2,6 +2,8 @@
 ///
 /// With the defaults, a release reaches a machine at most 17.5 s late: 5 s in a cache, and 1.25 intervals until its
 /// next poll.
+///
+/// Many CDNs ignore what a reader asks for, so a pull prints its version's date.
 package struct HeadCaching: Equatable, Sendable {
   /// Lets a cache ask the origin twelve times a minute, however many machines poll.
   package static let standardAge: Duration = .seconds(5)

@@ -68,6 +68,10 @@ extension ViewClient: BackupSource {
 }
 
 /// Copies a group's keyspaces, as they are at one index, into a new version. Each round is a pull into the latest version.
+///
+/// A round adds a version only if content, a tag, a withdrawal or a deadline has changed. It includes the group's copy
+/// of a migrating keyspace, and ignores a server's export filter. A version holds only the selected keyspaces, so each
+/// selection needs its own repository.
 package final class GroupBackup: Sendable {
   private struct State {
     var options: BackupOptions

@@ -3,6 +3,14 @@ import StreamDiffSync
 import Synchronization
 
 /// What the push and the moves of one release share: the repository of a NAME, which the first upload creates.
+///
+/// A dry run or a source with a secret thus leaves nothing behind. NAME must be the repository's only keyspace, because
+/// a tag names a version of all of them. The signed name also keeps another application's repository from passing for
+/// this one.
+///
+/// The upload builds on the channel's version if that costs much less than the newest one, or a hotfix would upload
+/// again what a withdrawn version has replaced. It stores a patch from the channel's version too, so that machines do
+/// not download withdrawn or staged versions on their way.
 package final class RepositoryRelease: Sendable {
   private struct State {
     var isVacant: Bool = false

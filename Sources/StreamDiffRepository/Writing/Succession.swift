@@ -3,6 +3,9 @@ import StreamDiffSync
 
 /// Decides whether a new version may follow a repository's latest one. Pruning removes old versions, so a version that does
 /// not continue its predecessor would in time replace the only good copy.
+///
+/// A server that has had more elections since that version than its `EpochHistory` holds cannot show that it continues
+/// it. A repository holds either backups or pushes.
 enum Succession {
   /// A point in a group's log.
   struct Point: Hashable, Sendable {

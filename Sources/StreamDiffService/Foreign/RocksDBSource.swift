@@ -6,6 +6,11 @@ import Synchronization
 ///
 /// The first push reads all entries and keeps their Merkle tree. After that the WAL marks leaves as dirty, and only those are
 /// read again. The sender then finds the net effect by its usual comparison, with the deletion guard.
+///
+/// The WAL does not show everything. Missing sequence numbers, two-phase commits, a compressed WAL or a huge batch
+/// cause another full comparison, and so do ingested files, compaction filters and FIFO compaction once the table files
+/// change. Writes with `disableWAL` are invisible until the owner flushes them. Rounds are not atomic, so readers can
+/// see part of a write batch.
 package final class RocksDBSource: ExternalSource {
   private static let scheme = "rocksdb:"
   private static let pollInterval = Duration.milliseconds(100)

@@ -6,6 +6,9 @@ import StreamDiffSync
 
 /// Redis treats a key as absent from its deadline on, while a group deletes it a little later. A client that has seen the key
 /// absent must not find or refresh it after a switch, so calls that depend on a due key commit its expiry first.
+///
+/// Only a scan or a local read may still show such a key. Expiry causes no stray, snapshot or suspension. A TTL that is
+/// shortened in Redis, and runs out before the leader has read it, counts as a direct deletion.
 extension MigratingKeyspace {
   /// Whether `expireIfDue` may have work to do. It does not wait for the disk.
   func mayBeDue(_ key: [UInt8]) -> Bool {

@@ -3,6 +3,9 @@ import StreamDiffStores
 import StreamDiffWire
 
 /// What the operator's commands do about a store that is full or refuses all writes.
+///
+/// A full etcd also refuses deletions in a session, and may apply a failed put that was sent without one. If it was
+/// full before the last election, the leader cannot fence it, and so refuses a cutover.
 extension MigrationControl {
   /// Below the client's timeout for a command.
   private static let catchUpTime = Duration.seconds(30)

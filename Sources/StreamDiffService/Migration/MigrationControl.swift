@@ -5,6 +5,9 @@ import StreamDiffStores
 import StreamDiffWire
 
 /// `migrate status`, `cutover`, `rollback` and `finish` on the leader.
+///
+/// `finish` commits a `claim`, which ends a running cutover. If the switch came first, `finish` has checked the wrong
+/// owner, and stops with an error.
 struct MigrationControl {
   let host: MigrationHost
   let keyspace: MigratingKeyspace

@@ -8,6 +8,9 @@ import StreamDiffWire
 import Synchronization
 
 /// A scan of an ordered store at one revision.
+///
+/// It reports the log index from before its read, and waits until the copier has passed its revision. A watch after
+/// that index therefore ends with the store's content, although it may first report older values.
 struct StoreScan: Sendable {
   fileprivate let keyspace: KeyspaceName
   fileprivate let prefix: [UInt8]
@@ -19,6 +22,11 @@ struct StoreScan: Sendable {
 }
 
 /// Takes the leader's KeyValue calls for migrating keyspaces to the owner, and holds them while there is none.
+///
+/// While the store owns, single keys and scans of etcd come from the store. Scans of Redis, proofs and mirrors come
+/// from the copy once it has caught up, and watches, pulls and snapshots from the copy as it is. A forwarded write
+/// takes two round trips and two commits, and needs all shards. With Redis, exactly-once writes and linearizable reads
+/// hold only as long as it loses no write.
 final class MigrationRouter: Sendable {
   private struct State {
     var calls = 0

@@ -6,6 +6,9 @@ import StreamDiffSync
 import StreamDiffWire
 
 /// `migrate start`: begins a migration, adds to its plan, changes its store's address, or resumes it.
+///
+/// It refuses a second migration of the same keys only if their addresses share an endpoint and a database. It cannot
+/// detect aliases of a host, or another group's migration.
 struct MigrationStart {
   /// Each takes a thread, about 30 descriptors and up to 100 MiB on the leader.
   private static let maximumRunning = 4

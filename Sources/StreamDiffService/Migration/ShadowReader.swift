@@ -7,6 +7,9 @@ import StreamDiffSync
 import Synchronization
 
 /// Repeats clients' reads on both sides, off the request path, and probes random keys when there are too few.
+///
+/// A lasting difference restarts the phase `tail`, and an election or a gap in the change feed restarts the
+/// measurements. Keys that change during their comparison do not count.
 final class ShadowReader: Sendable {
   private static let queueLimit = 256
   /// Reads of each kind that share one wait for the copier.

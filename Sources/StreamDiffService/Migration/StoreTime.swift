@@ -4,6 +4,10 @@ import StreamDiffStores
 /// What a copier knows of the store's clock, by which the store expires keys. Without `--ttl` it knows no time.
 ///
 /// It errs towards the past, so a key that counts as due is not live.
+///
+/// Redis reports an expiry like a deletion, and only once it notices it. Each round therefore reads the keys that are
+/// due, and an absent one counts as expired if the clock, read after the key, has passed its deadline. Redis also keeps
+/// expiring keys during a freeze, so a cutover ignores those that it lacks and that were due at the last reading.
 struct StoreTime {
   private var reading: (clock: StoreClock, answered: ContinuousClock.Instant)?
 

@@ -4,6 +4,10 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// Reads and watches the channel that a mirror follows, on the source's leader.
+///
+/// The target's channel moves to a finished copy even if the source has released again meanwhile, so frequent releases
+/// cannot hold a slow site back. It stays if the source has withdrawn that content. A mirror that is killed between the
+/// copy and the move leaves the content for the next one to find by its root.
 struct MirroredChannel: Sendable {
   /// The channel at one index.
   struct Reading: Sendable {

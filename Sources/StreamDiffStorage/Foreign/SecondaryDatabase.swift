@@ -2,6 +2,9 @@ import CRocksDBShims
 import Glibc
 
 /// One column family of another program's RocksDB. Its content changes only during `catchUp`.
+///
+/// It keeps every table file open, and the owner's unflushed writes in memory. A database with blob files, recycled WAL
+/// files or no OPTIONS file is opened again for each round, which replays its WAL.
 package final class SecondaryDatabase: @unchecked Sendable {  // RocksDB instances are thread-safe
   private typealias Visitor = (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> Bool
 

@@ -9,6 +9,10 @@ import StreamDiffTransport
 ///     user = root
 ///     password = secret
 ///     ca = etcd/ca.crt
+///
+/// A section applies if it lists every endpoint of the address, and the same Sentinel service. One without a database
+/// covers the databases that have no section. Paths are relative to the file. A migration's leader reads the file again
+/// whenever it claims the store.
 package struct StoreCredentials: Sendable {
   package struct Login: Equatable, Sendable, CustomStringConvertible {
     package var user: String?

@@ -6,6 +6,9 @@ import Synchronization
 ///
 /// A Sentinel that missed a failover still names the former primary. So all are asked, and the highest configuration
 /// epoch wins.
+///
+/// While none responds, the last primary stays in use. `SENTINEL FAILOVER` loses writes under load, so it usually
+/// suspends a migration.
 final class RedisSentinels: Sendable {
   private struct Answer {
     let primary: ServerAddress

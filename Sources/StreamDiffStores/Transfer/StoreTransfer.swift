@@ -2,6 +2,10 @@ package import StreamDiffCore
 package import StreamDiffSync
 
 /// A store as the source of a push or a verification, or as the destination of a pull.
+///
+/// A read of etcd shows one revision, and fails if that is compacted. A read of Redis shows each key at some moment
+/// during the scan, and fails if the connection breaks, or if slots move or have no primary. An incomplete read would
+/// otherwise pass for deleted keys.
 package struct StoreTransfer: ExternalDestination {
   private let store: any ExternalStore
   private let checks: TransferChecks?

@@ -11,6 +11,8 @@ package enum StoreUse: Sendable {
 
 /// Keeps a transfer from trusting a stale Redis replica, or a Redis that evicts. etcd needs no such checks: its reads are
 /// linearizable, and it refuses writes when it is full.
+///
+/// The checks use the command INFO. Without the right to run it, the transfer warns and skips them.
 final class TransferChecks: Sendable {
   private struct State {
     /// Taken before the current read.

@@ -5,6 +5,13 @@ import StreamDiffWire
 import Synchronization
 
 /// The addresses that a client with a token has learned from its group. It tries them when those of the token fail.
+///
+/// The token's addresses get a head start, and any group there that has the token's CA is accepted. A learned address
+/// must also belong to the group that the client saw last, which the server checks before it runs a call. A copy of a
+/// data directory has the id of its original, so it must not run at an announced address.
+///
+/// Where `--server`, its variable or a remote replaces the token's addresses, there are no fallbacks. Commands that
+/// visit each given server, such as `compact`, use none either.
 package final class AddressBook: Sendable {
   /// Whether the client would follow the group at the other end of a connection.
   typealias Acceptance = @Sendable (RPCClient) async -> Bool

@@ -6,6 +6,10 @@ import Synchronization
 
 /// What a client knows of forced groups. It learns from the responses on all its connections, and keeps them from a group that
 /// another has superseded. `GroupSuccession` decides.
+///
+/// A command with a token saves nothing from a `--server` that is neither in the token nor in its list, because that
+/// may be a drill. A machine also keeps the knowledge in DEST, which takes precedence. With `--accept-loss`, a command
+/// that reaches only the former group forgets its successors.
 package final class GroupMemory: Sendable {
   /// Whether the client forgets a successor when only a superseded group answers.
   package enum LossPolicy: Sendable { case refuse, accept, acceptWithoutSaving }

@@ -2,6 +2,9 @@ import CX509
 import StreamDiffCore
 
 /// The content of a certificate that `certs`, `init` or `invite` issues.
+///
+/// Those of `init` and `invite` begin in 1970, so that a host whose clock is behind accepts them. Their comment
+/// extension, `issued SECONDS`, has the time from which warnings and metrics count the lifetime.
 struct CertificateRequest {
   /// `certs` starts a certificate this many seconds in the past, so that a machine with a slow clock accepts it at once.
   static let clockSkew = 3600

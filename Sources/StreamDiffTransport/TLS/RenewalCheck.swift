@@ -4,6 +4,9 @@ import StreamDiffCore
 ///
 /// Open connections outlive a reload. Without this check, a certificate that the members refuse would go unnoticed until
 /// they restart. The server's own CA file and roles stand in for those of the others.
+///
+/// A member keeps its previous certificate only while that passes, and meanwhile refuses an upgrade in place. A start
+/// uses the files regardless, and changes of CAs and roles always take effect.
 struct RenewalCheck: Sendable {
   /// Why the other members would refuse the certificate in the files.
   struct Finding: Equatable, Sendable, CustomStringConvertible {

@@ -6,6 +6,9 @@ import StreamDiffCore
 ///
 /// In TLS 1.3 a client finishes its handshake before the server has checked the client's certificate. The outcome is
 /// therefore known only with the server's first HTTP/2 frame.
+///
+/// With `--tls optional`, a caller falls back after an answer in cleartext, which an attacker can forge. It never falls
+/// back after a failed verification.
 final class TLSConnector: ChannelInboundHandler {
   typealias InboundIn = ByteBuffer
 

@@ -6,6 +6,10 @@ import StreamDiffCore
 ///
 /// Every certificate of a peer is verified here, on both sides of a connection. BoringSSL's verifier is not used: it
 /// needs a root CA, and refuses name constraints on IP addresses.
+///
+/// A file may hold an issuing CA without its root, and then admits only the certificates below that CA. If it also
+/// holds the root, the root's dates and constraints apply too. A constraint on DNS names leaves URIs and most common
+/// names free, so a rule that relies on it needs the prefix `DNS:`.
 struct TrustedAuthorities: Sendable {
   /// In characters; RFC 5280 allows no more. The name comes from an unverified peer and goes into the log.
   private static let longestIssuerName = 64

@@ -6,6 +6,8 @@
 ///           the fields, each a u16 size and its bytes: the servers with commas between them, the certificate, its key, and
 ///           one or more CAs. All but the first are DER.
 ///     u32   the CRC32C of all bytes before it
+///
+/// The line survives line breaks, quotes and the `>` of a mail.
 package struct AccessToken: Hashable, Sendable {
   /// Why a text holds no usable token. No description quotes the text.
   package enum Fault: Error, Hashable, Sendable, CustomStringConvertible {

@@ -1,4 +1,7 @@
 /// A present member of a group, and the key with which it serves.
+///
+/// A stored setup may lack the records of its members' keys, so the list of tokens adds the certificates that the
+/// members present. A member that does not answer is assumed to use any key of its node.
 package struct KeyHolder: Hashable, Sendable {
   package let node: NodeID
   /// The name in its certificate; `nil` if it does not answer.

@@ -3,6 +3,10 @@
 ///
 ///     # streamdiff setup 9c2f61d07be3a845 serial 12
 ///     # streamdiff setup 9c2f61d07be3a845 serial 12 pending 5f0c29ab 7d11e0c4
+///
+/// A member obeys a replicated grant only if it has the stamp's id and a higher serial, so an empty file admits no
+/// token. `certs init` writes serial 0, so that a read-only copy of its file takes all later grants from the group. A
+/// token is pending if `invite` had no quorum; the next `invite` with one replicates it.
 package struct RolesStamp: Hashable, Sendable, CustomStringConvertible {
   private static let prefix: String = "# streamdiff setup "
   private static let maximumPending: Int = 1000

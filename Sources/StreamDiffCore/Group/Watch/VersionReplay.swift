@@ -1,4 +1,7 @@
 /// What a watcher of a versioned keyspace must be told to get from a log index to the head.
+///
+/// Each version is one collapsed update, and a running push shows nothing. Resuming needs no log, but the keyspace must
+/// still have the watcher's version and the next one.
 package struct VersionReplay: Hashable, Sendable {
   /// One collapsed update.
   package struct Step: Hashable, Sendable {

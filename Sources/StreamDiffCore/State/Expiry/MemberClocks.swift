@@ -26,6 +26,10 @@ package struct ClockVerdict: Hashable, Sendable {
 /// A report is carried forward on the monotonic clock, so a jump of this member's own time of day shows at once. A report that
 /// was delayed makes its sender look slow, and a TTL that counts from it would end early. A step back therefore counts only
 /// when later reports confirm it.
+///
+/// A leader deletes keys by the earlier of its own clock and the majority's, and counts a TTL from the later. An
+/// outvoted leader hands over. That never applies to the member with the median clock, so the handovers end there.
+/// Nothing protects against a wrong clock on a single server, or on a majority.
 package struct MemberClocks: Sendable {
   private struct Report {
     let time: KeyDeadline

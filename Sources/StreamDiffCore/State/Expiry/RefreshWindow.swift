@@ -1,4 +1,6 @@
 /// Decides when a leader holds due keys back, because their clients have had no chance to refresh them.
+///
+/// That is so after an election, a regained quorum, a pause of the process, or a time in which refreshes were refused.
 package struct RefreshWindow: Sendable {
   /// What the leader knows at one instant.
   package struct Conditions: Sendable {
@@ -58,6 +60,8 @@ package struct RefreshWindow: Sendable {
 /// It is a `DisguisedRecord` with three little-endian integers:
 ///
 ///     released u64, or 0 | start of the period u64 | seconds u64
+///
+/// If the table of control records has no room for it, only a leader that outlasts its window deletes keys.
 package struct HeldExpiry: Hashable, Sendable {
   package static let key = ControlKey(kind: .zones, keyspace: DisguisedRecord.heldExpiry.name(0))
 

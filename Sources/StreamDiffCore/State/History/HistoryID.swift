@@ -1,5 +1,9 @@
 /// Names the log that an index belongs to. Keep it with the index, so that a server can refuse to continue from that index
 /// after a restore or a rollback.
+///
+/// It consists of the group's id and an epoch. The id alone reveals another group, but not older copies of the data
+/// directories. A virtual machine that resumes from a memory snapshot keeps its epoch, so its server must be restarted
+/// before clients reach it.
 public struct HistoryID: Hashable, Sendable, LosslessStringConvertible {
   /// A server that was never in a group reports the id of its data directory.
   public var group: GroupID

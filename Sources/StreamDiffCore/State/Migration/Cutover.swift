@@ -2,6 +2,10 @@
 ///
 /// The driver performs `step` under `watchdog`, passes what happened to `receive`, and repeats until the step is `end`.
 /// It copies nothing else meanwhile. Every path from a committed freeze leads through `switchOwner` or `thaw`.
+///
+/// Any condition on the store belongs in the check before the switch, because that follows the last read and write
+/// while writes are still frozen. `--freeze` and `--align` together stay below the time after which a client repeats a
+/// write. A slow switch cannot be aborted, since it may already be committed.
 package struct Cutover: Sendable {
   /// Why an attempt ended without a switch.
   package struct Abort: Error, Hashable, CustomStringConvertible {

@@ -3,6 +3,11 @@
 /// After a coordinator has read or written an owning store, it raises the store's `StoreMark` on each shard that still has
 /// the recorded one, and commits the new mark here. Only then does it commit the copy, or answer the client. A store that
 /// later lacks any of that data therefore also lacks the mark.
+///
+/// A store can lose writes and keep its identity: Redis keeps its run id through a failback, and a restored etcd can
+/// pass its former revision. But each shard restores a prefix of its writes, and no mark is written twice, so an
+/// abandoned branch cannot catch up. Checking each server's incarnation excludes a failover between the data and the
+/// mark. The loss of direct writes that were not copied yet cannot be detected.
 package struct StoreProof: Hashable, Sendable {
   /// Why the group must not follow a store any longer.
   package enum Breach: UInt8, Sendable, CustomStringConvertible {

@@ -3,6 +3,10 @@
 ///     flags u8 | `ChannelReceipt` | count u16 LE | for each rollback: two roots | [mirrored root 32]
 ///
 /// Flag 1 is `isComplete`, and flag 2 `isOwn`.
+///
+/// If the source has had a rollback and another release between two rounds, the target first repeats the rollback,
+/// provided that both groups retain its two versions. A later rollback then skips the withdrawn version on both sides.
+/// A rollback to content that the target lacks gets a new number there, so its machines take it for a release.
 package struct ChannelProvenance: Hashable, Sendable {
   struct Rollback: Hashable, Sendable {
     let withdrawn: Digest

@@ -74,6 +74,11 @@ package struct ChannelReceipt: Hashable, Sendable {
 /// What mirrors have delivered to the channels of one keyspace. Removing a channel erases its moves, but not its receipt.
 ///
 ///     is guarded u8 | index of the detach u64 LE | by ascending name: name, length u16 LE | is current u8 | `ChannelReceipt`
+///
+/// A detached target has a move of its own if its stamp differs from its receipt's, and the source has received a move
+/// if its receipt has the target's present stamp. Each channel is checked until a mirror has delivered it, and after
+/// that the mirror overwrites any move. Without receipts, channels that differ are assumed to have moved. A channel
+/// that one site has created and removed since its last detach or attach leaves no trace.
 package struct ChannelReceipts: Hashable, Sendable {
   /// Keeps one keyspace's receipts within a control record.
   package static let capacity: Int = 32

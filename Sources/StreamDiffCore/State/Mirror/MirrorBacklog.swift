@@ -1,4 +1,8 @@
 /// Collects the keys that change at a mirror's source, and decides how each round finds its operations.
+///
+/// A round takes the changed keys from the log. It compares Merkle trees instead for the first copy, if the log does
+/// not reach back far enough, if the roots differed after the previous round, or if too many keys have changed. An idle
+/// mirror still runs rounds, so that its position stays within the source's log.
 package struct MirrorBacklog: Sendable {
   package enum Round: Hashable, Sendable {
     /// At most these keys have changed. They are sorted.

@@ -5,6 +5,10 @@
 ///     | [8: count u8, handovers] | sources, 16 each
 ///
 /// Flag 16 is `isComplete`.
+///
+/// A target knows only the position of its direct source. If it is detached, left unchanged, and then mirrors another
+/// group of the same chain, nothing notices that this group is behind it or was replaced by an older copy. A target
+/// that is restored from an export is an ordinary keyspace.
 package struct MirrorHistory: Hashable, Sendable {
   /// An entry of the source's log that the target has received.
   package struct Anchor: Hashable, Sendable {

@@ -1,6 +1,9 @@
 /// The epochs of a mirror's source. The source sends them, so that the target can check its past before it attaches.
 ///
 ///     term u64 LE | `EpochHistory.encode`
+///
+/// A source that has had more leaders since the target's last round than these epochs cover cannot prove that it
+/// continues that history. The mirror then needs `--accept-loss`.
 package struct MirrorPast: Hashable, Sendable {
   package let epochs: EpochHistory
   /// The term of the source's last applied entry.

@@ -1,6 +1,8 @@
 /// What a mirror has to copy, from the logs of its source and its target.
 ///
 /// A target takes one call at a time. The mirror stays with its `main` subject, and leaves it briefly for the other channels.
+///
+/// The other channels thus follow about a second later, and the reported lag covers only the main one.
 package struct MirrorPlan: Sendable {
   /// What the user has asked for.
   package enum Scope: Hashable, Sendable {

@@ -7,6 +7,8 @@ import StreamDiffWire
 import Synchronization
 
 /// Supplies a replica's `AddressList` for responses. That takes one lookup in memory, and no work between calls.
+///
+/// A member without a leader supplies none, because it may have been removed.
 final class AddressPublisher: Sendable {
   private struct Inputs: Equatable {
     let group: GroupID

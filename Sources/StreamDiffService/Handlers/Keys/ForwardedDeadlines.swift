@@ -2,6 +2,9 @@ import StreamDiffCore
 import Synchronization
 
 /// The deadlines of the last writes that this leader forwarded to a store. The log has only their outcomes.
+///
+/// A session stores no deadline. A retried write therefore cannot report its original one if an earlier leader has
+/// forwarded it.
 final class ForwardedDeadlines: Sendable {
   private typealias Writes = [SessionID: (ordinal: Ordinal, deadline: KeyDeadline)]
 

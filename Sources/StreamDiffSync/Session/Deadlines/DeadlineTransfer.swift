@@ -8,6 +8,10 @@ import Synchronization
 /// The first session is only needed if the source has deadlines. It refuses a receiver that cannot store them, and keys that
 /// are due by its clock count as absent from the source from then on. The last two are only needed if the deadlines still
 /// differ after the values. The very last one restores keys that the receiver has expired at their old deadlines meanwhile.
+///
+/// Transfers that carry deadlines use neither deltas nor patches. With a source that has none, such as NDJSON,
+/// unchanged keys keep their deadlines, and written keys have none. Such a push permanently restores a key that has
+/// expired before the push began or reconnected.
 package struct DeadlineTransfer {
   /// Runs one sender's session, over as many connections as it takes.
   package typealias Session = (any SyncSource, SenderOptions) async throws -> SyncReport

@@ -11,6 +11,10 @@ import Synchronization
 ///
 /// Every member saves the keys that its peers present, because it may later lead or be forced while they are gone. The
 /// leader adds those of former members to the group's record, which every member obeys.
+///
+/// The leader can bar only a key that it has seen, and none while a member lacks `FeatureLevel.ledger` or a disk is
+/// full. After a renewal, a member connects to its peers again, so that they see its new key. A barred key has no role,
+/// but may call `Peer.Succession`, so that the fence works.
 final class MemberKeyKeeper: Sendable {
   private struct Saved {
     var keys: MemberKeys = MemberKeys()

@@ -8,6 +8,10 @@ import Synchronization
 
 /// Makes a server obey the replicated grants and revocations, and saves them in its data directory. It outlives the server's
 /// replicas.
+///
+/// If the keyspace loses a revocation, the leader stores it again from its saved copy. A lost grant comes back with the
+/// next `invite`. When a server first leads after a start, it also stores the records of its setup that the group
+/// lacks, so that its first backup has those tokens.
 final class TokenKeeper: Sendable {
   /// Everything that decides which records apply.
   private struct Inputs: Equatable {
