@@ -1,6 +1,6 @@
 import StreamDiffCore
 
-/// The session data that a state must have, by the rules of Sessions.md.
+/// The session data that a state must have, by the rules of `SessionTable`.
 struct ModelSessions: Equatable {
   private(set) var table = SessionTable()
   private(set) var records: [SessionID: SessionRecord] = [:]

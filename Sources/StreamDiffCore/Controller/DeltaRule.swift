@@ -149,6 +149,9 @@ struct DeltaRule: Sendable {
 }
 
 /// The two ways in which a sender trades time for fewer bytes.
+///
+/// Only a push uses them. A server sends to many receivers, and has patches for those. The controller ignores packed
+/// chunks, because they would look incompressible.
 package struct DeltaRefinement: Hashable, Sendable {
   /// The zstd level at which literals are compressed against the matched blocks; `nil` for no packing.
   package var packingLevel: Int32?

@@ -2,6 +2,10 @@ private import DequeModule
 
 /// Follows what the receiver acknowledges. The kernel sees only the first hop, whereas acknowledgements have passed every
 /// proxy and relay.
+///
+/// Bytes that wait for their acknowledgement count against the network, unless the receiver reports that it is busy
+/// with them. Some kernels count nothing, so a session begins compressed, and stops only when a receiver on the same
+/// host has kept up.
 struct FarEnd: Sendable {
   /// Intervals whose bytes are kept apart until they are acknowledged. Later ones are added to the last.
   private static let maximumIntervals: Int = 256

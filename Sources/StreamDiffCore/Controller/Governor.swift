@@ -6,6 +6,9 @@ private import DequeModule
 /// A session asks for one chunk at a time. Without a cap, and while commits are not late, the chunk is granted at
 /// once. When the rate does not suffice, each session gets the same share, whatever the size of its chunks. Times
 /// count from any moment; one that moves back counts as the latest.
+///
+/// `server-rate-max` also covers scans, file reads, mirrors and backups. It leaves out replication, repairs, watches,
+/// short answers and gets of plain keys. A stream that a member relays from the leader counts at both members.
 public struct Governor: Sendable {
   /// Identifies a session while it is open.
   public struct Flow: Hashable, Sendable {

@@ -1,4 +1,7 @@
 /// Decides for `--delta auto` whether the link to a follower is slow enough for patches to save time.
+///
+/// A push that has arrived as a patch needs no search for a base, so all followers get patches for it. Puts,
+/// migrations, reverts and first pushes get none.
 struct MemberPatchRule: Sendable {
   /// Bytes per second on the wire (120 Mbit/s) above which compressed entries arrive sooner than a leader can read
   /// their base and encode patches.

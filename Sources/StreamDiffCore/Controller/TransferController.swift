@@ -1,6 +1,10 @@
 /// A sender's controller: takes observations, returns decisions.
 ///
 /// It is pure: the same inputs in the same order give the same decisions, bit for bit, so that a trace can be replayed.
+///
+/// The constants in this folder are tuned together on simulated links (`SweepTests`), and many have no test of their
+/// own. The simulation shares the controller's assumptions about zstd, and ignores the cost of samples and of small
+/// chunks, so check a change with `tools/bench controller`.
 public struct TransferController: Sendable {
   /// Minimum that `AdaptationHint.chunkMaximum` can set, in plain bytes: a peer's number must not make chunks that cost
   /// the sender more than they save. (A `chunk-max` among its requested settings is an operator's, and may be smaller.)

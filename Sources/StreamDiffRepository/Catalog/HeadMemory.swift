@@ -55,6 +55,9 @@ package struct SeenHead: Hashable, Sendable {
 /// a file of its own besides. A repository joins them only if the user creates or accepts it at that path.
 ///
 /// Whoever controls that path can present any of the accepted disks. An S3 or web address holds only one repository.
+///
+/// It cannot detect a replay at the first contact with an address, or a fork that is 32 or more generations ahead. Each
+/// repository should have its own key, so that none can stand in for another.
 final class HeadMemory: Sendable {
   struct Record: Sendable {
     let seen: SeenHead

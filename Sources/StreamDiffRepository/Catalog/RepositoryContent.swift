@@ -4,6 +4,9 @@ import Synchronization
 
 /// One keyspace of one version. Records come from the indexes on this machine, and values from the storage. Calls that are
 /// not `async` block.
+///
+/// A root does not state the size of its content. If a reader trusts only a root, the storage can therefore make it
+/// fill memory or `TMPDIR` before the check fails.
 package struct RepositoryContent: SyncSource, DeltaBase {
   /// A checked entry, with its `EntryDigest`.
   package typealias Entry = (key: [UInt8], value: ArraySlice<UInt8>, digest: Digest)

@@ -4,6 +4,10 @@
 /// next head decides which proposal holds. One whose writer has crashed or lost the race never takes effect.
 ///
 ///     features | generation | `HeadLedger` | list of (token | `HeadLedger`)
+///
+/// No head names the ledger, so the storage can withhold it or serve an older one. That lifts refusals, but moves no
+/// channel. If it is damaged, a release fails, a rollback and a restore warn and go on, and a backup and a rebuild
+/// replace it.
 package struct StoredLedger: Hashable, Sendable {
   /// The ledger that holds if the next head has this token.
   struct Proposal: Hashable, Sendable {

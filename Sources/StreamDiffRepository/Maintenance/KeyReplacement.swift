@@ -6,6 +6,10 @@ package import StreamDiffSync
 /// It stores a copy of each manifest with the new signature, and swaps the head last. Until then the repository is unchanged,
 /// so the command is safe to interrupt. The ledger follows the head, and records the former keys.
 /// All other objects are tied to the manifests by their hashes, and stay as they are.
+///
+/// A reader accepts the first head of a later key with any generation and ancestors, because a thief may have signed
+/// the heads that it has seen. The encryption key cannot be replaced, and no kind of key can be added or removed. That
+/// takes a new repository.
 package struct KeyReplacement: Sendable {
   /// What a tag names, for the user to compare with what was released.
   package struct Channel: Sendable {

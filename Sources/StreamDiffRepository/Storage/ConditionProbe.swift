@@ -2,6 +2,9 @@
 ///
 /// Several writers may probe at once, and none needs the right to delete. The object stays, so that one writer's cleanup
 /// cannot make another's put succeed.
+///
+/// With `--single-writer`, swaps are unconditional. A writer still compares the head just before its swap, which
+/// catches most overlaps, but not all.
 struct ConditionProbe {
   static let falseMatch = PutCondition.matching(EntityTag("\"\(String(repeating: "0", count: 32))\""))
   private static let content = Array("StreamDiff tests conditional writes with this object.\n".utf8)

@@ -2,6 +2,9 @@ import StreamDiffCore
 import StreamDiffSync
 
 /// Content that an earlier backup holds, either as a keyspace or as one of its tagged versions.
+///
+/// A backup tries these before it gives a damaged version up. It uploads what it needs of the copy again, so that a
+/// later prune or `--full` is safe. For a keyspace without versions, it searches only the last backup.
 struct StoredCopy {
   /// Backups share most objects, so a search gives up after this many damaged copies.
   private static let damagedCopyLimit: Int = 3

@@ -5,6 +5,9 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// Sends the bulk lane to a member. The controller decides how appends are encoded.
+///
+/// The leader's settings apply, so an operator sets them on every member. Without a backlog, an append below 256 bytes
+/// leaves at once and uncompressed, and so does one below 32 KiB if the round trip is under 5 ms.
 final class AppendSender: Sendable {
   /// The member's address, HOST:PORT.
   let address: String

@@ -3,6 +3,9 @@ import StreamDiffTransport
 import Synchronization
 
 /// Runs the rounds of an atomic pull. A `DeploymentMachine` decides each step, and a `PullRound` performs it.
+///
+/// Each round begins with what `DeploymentSite` finds on disk, so a kill and another pull are ordinary inputs. A round
+/// may take its version from a watch that lags, because it confirms the channel before the switch.
 final class DeploymentDriver: RoundDriver {
   /// How often a follower looks for the disk space that it lacks, and how soon after a failure for the work of another pull.
   private static let siteInterval: Duration = .seconds(1)

@@ -1,6 +1,9 @@
 import StreamDiffCore
 
 /// Waits while another pull writes to the destination. See `PullOptions.lockWait`.
+///
+/// A pull reads its source only once it has the lock, so it never puts back a version that was replaced while it
+/// waited. Waiting pulls get their turns in no particular order.
 struct LockWaiter {
   private static let pauses: Backoff = Backoff(from: .milliseconds(10), to: .milliseconds(200))
 

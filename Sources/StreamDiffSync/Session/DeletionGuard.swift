@@ -11,6 +11,11 @@ import Synchronization
 ///
 /// An entry that goes because its file has new content or a new name, or because something else takes its name, is no
 /// deletion. Nor is a file with a successor (`FileSuccession`), if the receiver retains the version that has it.
+///
+/// A push counts the keyspace's excluded files in the total, and a pull does not, so a push may pass what a pull with
+/// the same patterns refuses. With `--prefix` or `--path`, only the selected part counts. A release counts against its
+/// channel's version, because the newest one may be staged or withdrawn. If the source changes or another writer
+/// intervenes, a later round may be refused, and the transfer keeps what it has written.
 public final class DeletionGuard: Sendable {
   /// The deletions that one round plans, and what it shows of the receiver.
   public struct Round: Sendable {

@@ -2,6 +2,9 @@ import StreamDiffCore
 import Synchronization
 
 /// Adds up the deletions of a continuous copy across its rounds, and warns or stops when they amount to a wipe.
+///
+/// A new process counts from the destination's present size. A mirror also counts the deletions that were made while it
+/// was stopped.
 package final class DeletionTally: Sendable {
   private static let window = Duration.seconds(3600)
 

@@ -6,6 +6,8 @@ import Synchronization
 
 /// Limits the bytes by which the windows of all streams together have grown. A process has one, for the connections that it
 /// accepts and those that it makes.
+///
+/// A peer that delays its PINGs can use up the budget, which leaves the other streams with their initial windows.
 package final class WindowBudget: Sendable {
   package static let process: WindowBudget = WindowBudget(bytes: 112 << 20)
 

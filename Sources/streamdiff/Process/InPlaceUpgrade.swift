@@ -7,6 +7,11 @@ import StreamDiffTransport
 /// Replaces the binary of a running server. The process ID stays, so supervisors and containers see no restart.
 ///
 /// Different releases meet here, so the two variables, `--probe` and its answer must stay compatible.
+///
+/// The server probes the new binary with its own flags, and keeps serving if that fails. Otherwise it lets long calls
+/// finish, hands over its leadership, drains, and executes the binary. Its ports stay open, so up to
+/// `net.core.somaxconn` new connections wait in the kernel. As in a restart, the hooks run, counters begin at zero, and
+/// snapshot leases end.
 struct InPlaceUpgrade {
   /// What `serve --probe` prints before its version. Exit code 0 alone would let any program pass.
   static let probeAnswer = "probe ok version="

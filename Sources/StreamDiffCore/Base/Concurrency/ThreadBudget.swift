@@ -1,4 +1,7 @@
 /// How many threads each pool of a process gets. It follows what the process may use, and not the size of its host.
+///
+/// The program also runs on arm64, so code asks the kernel for the page size. An atomic that tells another thread that
+/// data is ready uses release and acquire, and only counters and independent flags are relaxed.
 package struct ThreadBudget: Hashable, Sendable {
   /// One transfer gains little from more.
   package static let clientCap: Int = 8

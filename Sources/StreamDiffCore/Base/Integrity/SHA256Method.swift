@@ -1,6 +1,9 @@
 import Synchronization
 
 /// How this process hashes batches: in lanes if the processor and the library allow it, and otherwise with libcrypto.
+///
+/// `STREAMDIFF_SHA256` forces a method. To measure a processor without its SHA instructions, set
+/// `STREAMDIFF_SHA256=avx2 OPENSSL_ia32cap=':~0x20000000'`.
 package enum SHA256Method {
   private enum Choice {
     /// The library is not loaded yet. Batches of so many bytes have been hashed without it.

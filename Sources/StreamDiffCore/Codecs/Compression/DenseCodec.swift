@@ -1,7 +1,7 @@
 /// Compresses bytes against a prefix like `PrefixCodec`, and also codes *dense edits*: bytes that mostly agree with the
 /// prefix at a constant distance, but differ so often that zstd pays for a new match every few hundred bytes.
 ///
-/// A frame is a zstd frame of `PrefixCodec`, a dense frame or a word frame. Numbers are varints, and `RootPatches.md` has
+/// A frame is a zstd frame of `PrefixCodec`, a dense frame or a word frame. Numbers are varints, and `Formats.md` has
 /// the details:
 ///
 ///     dense: 0xDE | runs | gaps, differences: plain size, compressed size, zstd frame | rest

@@ -1,5 +1,5 @@
 /// Compresses data with deflate streams against a prefix with such streams, by compressing the `DeflateTokens` of the one
-/// against those of the other. Numbers are varints, and `RootPatches.md` has the details:
+/// against those of the other. Numbers are varints, and `Formats.md` has the details:
 ///
 ///     0xDD | runs of the prefix | entries of the prefix | lead bytes | bytes of the data's text | `DenseCodec` frame
 ///

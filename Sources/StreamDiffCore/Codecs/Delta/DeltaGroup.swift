@@ -1,6 +1,10 @@
 /// Consecutive operations, written in terms of what the receiver has. The format is in streamdiff.proto.
 ///
 /// A group exists on the wire only: the receiver rebuilds ordinary operations from it (`DeltaDecoder`).
+///
+/// If a rebuilt group has the wrong SHA-256, the session ends with DATA_LOSS, and the client compares again with a new
+/// salt. After a second such failure, the rest travels whole. Resuming in the ordinary way keeps the operations in
+/// order, without a second protocol for resending single values.
 package struct DeltaGroup: Hashable, Sendable {
   /// The first byte of a group in the operation stream. It follows the kinds of `OperationEncoding`.
   static let kind: UInt8 = 3

@@ -1,4 +1,8 @@
 /// Limits of deltas. They bound the memory of both sides, whatever the size of a file.
+///
+/// Content beyond a limit travels whole. Deltas cover about 800,000 changed files or 20 million pieces in a push, and
+/// an eighth of that in a pull or a repair. They find content that has moved about 9 MB ahead or 20 MB back in its
+/// file. Copies of unchanged files and renamed plain keys are not recognized.
 package enum DeltaLimits {
   /// Bytes of operations that share one signature request.
   package static let batchBytes = 512 << 10

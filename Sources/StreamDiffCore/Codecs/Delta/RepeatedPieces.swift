@@ -2,6 +2,9 @@
 ///
 /// A piece is held only if it is known to repeat, so that a transfer without equal content costs the receiver nothing. If the
 /// sender learns of the second copy after the first has left, the piece travels twice.
+///
+/// Keys contain paths, so equal pieces of two files are different entries. Only traffic is saved: servers and
+/// repositories store each copy.
 package struct RepeatedPieces: Sendable {
   package enum Use: Hashable, Sendable {
     case send

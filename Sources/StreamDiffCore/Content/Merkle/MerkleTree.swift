@@ -25,6 +25,10 @@
 /// # Upkeep
 /// A change marks its leaf dirty and reads nothing. `refresh` reads the digest records of the dirty
 /// leaves again and restores the shape above. Copying a tree is O(1); a copy is a frozen view.
+///
+/// Roots are needed far less often than puts arrive, and this way a put need not read the old digest. It also lets a
+/// leaf be a hash instead of an incremental sum, for which a writer could craft collisions. Cutting leaves at a fixed
+/// hash pattern would not bound their size, because a writer can avoid the pattern.
 public struct MerkleTree: @unchecked Sendable {  // nodes that two threads can see do not change
   /// The largest number of entries in a leaf.
   public static let leafCapacity = 64

@@ -2,6 +2,8 @@
 ///
 /// A pattern is a mistake if a correction matches a path that the exclusions leave unprotected, unless the tree shows that the
 /// pattern is meant as it is written.
+///
+/// A mistake ends a transfer with exit code 5. `verify` only warns, and a machine still takes a rollback.
 package struct PatternReview: Sendable {
   package struct Mistake: Hashable, Sendable {
     package let pattern: String

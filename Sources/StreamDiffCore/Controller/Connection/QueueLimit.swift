@@ -5,6 +5,9 @@ private import DequeModule
 /// The limit steers the bytes in flight toward what the link carries in a round trip and `target`. If the queue is this
 /// connection's own, it drains and the link stays full. If it is another flow's, the delivered rate falls instead. Slowing down
 /// would then not shorten the queue, so the connection lifts the limit for `competition`.
+///
+/// `InFlightTarget` cannot do this job. It must allow a chunk of full size and all that waits behind a lost segment,
+/// which is far more than a slow link should queue.
 package struct QueueLimit: Sendable {
   /// The queueing delay from which the limit applies, and the delay for which it aims.
   static let tolerated: Duration = .milliseconds(150)

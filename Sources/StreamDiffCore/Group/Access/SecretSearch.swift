@@ -2,6 +2,10 @@
 ///
 /// A secret is long, so the search looks up only one word in every `stride` bytes, and compares the surroundings of the few
 /// that a secret has. It cannot miss a secret whose lines have at least 32 characters.
+///
+/// It cannot see into compressed, encrypted or UTF-16 data, and misses Ed25519 keys and ECDSA keys without their public
+/// part. The scan releases a piece only when the next `reach` bytes are searched, so an upload stops before the secret.
+/// Earlier files may remain in a draft.
 package final class SecretSearch: Sendable {
   package struct Secret: Sendable {
     let kind: ExposedCredential.Kind

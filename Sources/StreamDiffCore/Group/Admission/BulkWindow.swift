@@ -2,6 +2,11 @@
 ///
 /// The log is ordered, so every write waits for the uncommitted bulk before it. The window keeps that near what the quorum commits in
 /// the time of an idle commit and an allowance. It measures commits, so a slow member outside the quorum has no influence.
+///
+/// With random loss the target is longer, because retransmissions delay commits however little is in flight. After a
+/// queue has overflowed it is shorter, because each overflow stalls all commits. Commands count with their compressed
+/// size: a window of plain bytes would grow on text, and then admit seconds of an archive. If a link suddenly slows
+/// down, writes wait once for what was admitted at the former rate.
 package struct BulkWindow: Sendable {
   /// A command in flight.
   package struct Ticket: Sendable {

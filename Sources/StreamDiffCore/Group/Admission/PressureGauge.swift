@@ -1,4 +1,7 @@
 /// Derives a member's `ReplicationPressure` from the round trips to the members that its commits depend on.
+///
+/// The `Governor` cannot make downloads yield to replication. It would slow clients on other links too, and whole
+/// chunks would still overflow a short queue.
 package struct PressureGauge: Sendable {
   private static let threshold: Duration = .milliseconds(15)
   /// How long each level outlasts its cause. Yielding removes the delay, which would come back at once.

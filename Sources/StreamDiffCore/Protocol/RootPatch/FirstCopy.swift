@@ -1,4 +1,9 @@
 /// The rules for a patch from the empty root, which all new machines of a version share.
+///
+/// Without it, a session would read and compress the version again for each new machine. Only an atomic pull of a whole
+/// version takes one, because it decodes straight into its tree. First copies never delay an update: their encoder
+/// pauses while a machine waits for another patch, and they are evicted first. `STREAMDIFF_PREPARE_COPIES=off` keeps a
+/// short-lived server from encoding them unasked.
 package enum FirstCopy {
   /// The zstd level, whatever the size.
   package static let level: Int32 = 9

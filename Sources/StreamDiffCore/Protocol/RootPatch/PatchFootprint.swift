@@ -1,5 +1,9 @@
 /// The paths that differ between two contents of a directory keyspace, and what a receiver must have at each of them for a
 /// patch to change it. A large change also lists the files that stay and in which the encoder may find moved content.
+///
+/// A receiver that matches all entries can use the whole patch, whatever else it holds. Any other gets a partial patch.
+/// If that does not lead to the sender's root, a comparison feeds the deletion guard, and a second one fetches the
+/// rest.
 package struct PatchFootprint: Sendable {
   package struct Entry: Hashable, Sendable {
     package var path: [UInt8]

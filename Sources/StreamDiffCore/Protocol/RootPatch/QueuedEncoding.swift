@@ -2,6 +2,9 @@
 ///
 /// Encodings start in the order of their arrival plus a handicap. The handicap is bounded, so later arrivals pass an encoding
 /// only for a limited time.
+///
+/// A job for which no receiver waits runs alone, and pauses while the processors are busy. It does not lower its
+/// thread's priority, because raising that again needs privileges.
 package struct QueuedEncoding: Sendable {
   package enum Purpose: CaseIterable, Sendable {
     /// A receiver has asked for the patch.

@@ -1,5 +1,5 @@
 /// The changes that lead from one root of a keyspace to another, compressed against the content at the first root.
-/// `RootPatches.md` specifies the format.
+/// `Formats.md` specifies the format.
 package struct RootPatch: Sendable {
   /// The bits for dense frames, long lists, word frames, deflate frames and held pieces. Any patch may use all five.
   package static let allFeatures: UInt32 = 0b11111

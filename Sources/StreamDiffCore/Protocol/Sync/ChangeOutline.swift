@@ -1,5 +1,8 @@
 /// One message of the list of changes that precedes the operations of a pull. It has what the receiver's deletion guard and
 /// its search for renames need: the deleted keys of a plain keyspace; a directory's changed records and added pieces.
+///
+/// Without a complete outline, the client ends the call, compares for the guard alone, and calls again. So does a
+/// destination with partial files, because an outline omits the pieces that they hold, and would hide renames.
 package struct ChangeOutline: Hashable, Sendable {
   package enum Action: UInt8, Sendable {
     case add

@@ -2,6 +2,10 @@
 /// checkpoint. Their content may differ entirely, so a pair is safe only while the deleted file can be restored.
 ///
 /// It sorts the files once for each `PathKinship`, and needs memory in proportion to their paths.
+///
+/// Only an atomic push accepts successors, because an ordinary push, a pull and a mirror do not keep the old files. A
+/// successor must be new in the push that deletes the old file, so `--follow` needs a `--settle` that covers both
+/// changes.
 package enum FileSuccession {
   package struct File: Hashable, Sendable {
     package let path: [UInt8]

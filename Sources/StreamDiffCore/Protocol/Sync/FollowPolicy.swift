@@ -40,6 +40,10 @@ package enum FailureCause: CaseIterable, Sendable {
 /// Decides what a command with `--follow` does after each round.
 ///
 /// Until a round has worked, nearly every failure ends the command, so that its user notices a wrong address or key.
+///
+/// After that, whatever keeps the command from a trusted server counts as an outage, even a captive portal or an
+/// expired certificate. Some refusals often pass too, as when a build has emptied the source or credentials are renewed
+/// late, so those are retried for `timeout`.
 package struct FollowPolicy: Sendable {
   package enum Follower: CaseIterable, Sendable {
     case push, databasePush, pull, repositoryPull, backup, mirror

@@ -19,6 +19,8 @@
 ///
 /// Content that equals the channel's makes no version, but the job still repairs known damage and waits. A job never
 /// moves a channel down, so with `--via`, canaries at a higher number get that content as a new version.
+///
+/// It keeps the channel's position from its first read, because any rollback after that read must win.
 package struct ReleaseMachine: Sendable {
   /// What the running `read` is for.
   private enum Purpose {

@@ -2,6 +2,10 @@
 ///
 /// The deletion guard counts the files that a release deletes. The review judges those that stay or are new. It passes what
 /// the former version has shipped already, except for writable files and incomplete databases.
+///
+/// A new channel is compared with `stable`, or else with the newest version. If there is no `stable`, it replaces
+/// nothing, and so cannot lose a page, a permission or a large file. A secret that the former version ships may change
+/// or move, but a file that becomes a secret counts as new.
 package struct ReleaseReview: Sendable {
   private static let shrinkFactor: UInt64 = 100
   /// A smaller file may shrink to anything but nothing.

@@ -1,4 +1,7 @@
 /// Recognizes the well-known files of secrets by their paths and their content.
+///
+/// The scan recognizes a key while it hashes the file, and keeps that file out of its cache. A first release uploads
+/// during its scan unless a name gives a secret away, so a key under another name may remain in a draft.
 package enum SecretFile {
   /// What makes a file a secret.
   package enum Sign: Sendable {

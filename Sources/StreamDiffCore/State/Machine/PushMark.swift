@@ -18,6 +18,8 @@ public enum PushState: UInt8, Hashable, Sendable {
 /// record, includes it in the group root and copies it in repairs and snapshots, so marks need no feature level.
 ///
 ///     keyspace ".unfinished.SHA-256 OF THE NAME" | any session | fence: the entry that last set it | writer: the name
+///
+/// Any complete push clears the mark, even one with `--no-delete` or `--exclude`.
 package struct PushMark: Hashable, Sendable {
   package let keyspace: KeyspaceName
   package let record: KeyspaceWriter

@@ -61,6 +61,10 @@ public struct SessionTable: Hashable, Sendable {
 
 /// Decides when a leader proposes that sessions expire. The record of an expired session is kept for another lifetime,
 /// and for at least a minute, so that a late retry of its first operation is refused instead of starting a new session.
+///
+/// All members must agree on the expiry, so it follows the time that the leader writes into the log, which stands still
+/// without a leader. Once the record is gone, a retry of the first operation looks like a new write, and is applied
+/// again. A sender that says it was connected before is refused even then.
 public struct SessionExpiryPolicy: Hashable, Sendable {
   public static let defaultLifetime = Duration.seconds(3600)
   /// The permitted lifetimes: from a few times `SessionRecord.useGranularity` to a month.

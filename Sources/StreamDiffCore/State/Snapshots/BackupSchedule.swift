@@ -1,6 +1,9 @@
 /// Tracks a replica's backups, and decides when the snapshot hook needs a snapshot for the next one.
 ///
 /// A backup dates from the moment of the state that it holds, not from the moment when it was written.
+///
+/// The leader keeps the schedule, and each member runs its own hook. A backup is overdue after two intervals plus the
+/// hook's timeout. The hook of a replayed snapshot counts only if the log ends there.
 package struct BackupSchedule: Sendable {
   package enum Problem: Hashable, Sendable {
     /// The last attempt failed for this reason.

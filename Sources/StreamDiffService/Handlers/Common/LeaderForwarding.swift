@@ -10,6 +10,8 @@ import Synchronization
 ///
 /// A forwarded call asks for a redirect itself, so it travels one hop at most. It is never sent again once the leader may
 /// have received it.
+///
+/// A call that was forwarded to a frozen leader fails only after 5 s, even if a new leader exists sooner.
 final class LeaderForwarding: Sendable {
   /// Request bytes of all unary calls in flight.
   private static let maximumBytes = 64 << 20

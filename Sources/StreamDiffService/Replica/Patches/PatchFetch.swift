@@ -4,6 +4,9 @@ import StreamDiffWire
 import Synchronization
 
 /// One call that fetches a patch from the leader, for a thread that polls it.
+///
+/// This lets a group encode each patch once. The member accepts the patch only if it has the header that the member has
+/// computed itself, and encodes it after all if the leader cannot.
 final class PatchFetch: Sendable {
   /// Calls the leader, and passes on its replies. It throws if this member leads.
   typealias Leader =

@@ -2,6 +2,10 @@ import StreamDiffCore
 
 /// One pass over the patches that a replica keeps. It drops those that are damaged, which needs no repair: a receiver then gets
 /// a new encoding, or compares.
+///
+/// A patch is also checked when it is sent: a file that this process has written by a CRC32C for each 8 KiB, and any
+/// other patch as a whole before its first byte. `verify --deep` lists a damaged patch only once, because it is gone
+/// afterwards.
 struct PatchScrub: Sendable {
   static let wrongChecksum: String = "its checksum is wrong"
   /// Bytes read at once: some milliseconds of a disk.

@@ -7,6 +7,9 @@ import Synchronization
 ///
 /// A change takes effect in memory at once, and `flush` brings the files up to date. A patch that is missing or damaged costs
 /// its receivers a comparison, and nothing else.
+///
+/// A member serves steps only after a ReadIndex has confirmed that it has missed no withdrawal, and never to a pull
+/// from a snapshot. The receiver merges a chain of steps, and writes only its net effect.
 final class SavedSteps: Sendable {
   /// A step with its bytes.
   struct Link: Sendable {

@@ -1,6 +1,10 @@
 package import StreamDiffCore
 
 /// The check that a server makes before it logs operations on a directory keyspace.
+///
+/// A malformed key, record or page, or content without the digest in its key, ends a push or a mirror with
+/// INVALID_ARGUMENT. Entries that are in the log already are not checked, and neither are restores, reverts and
+/// repairs.
 package enum DirectoryPuts {
   /// Reads each put with the decoders of a pull. Deletions are not checked, so that a client can remove an invalid entry
   /// that is stored already. Neither is the fit between entries: a push sends pieces before their record.

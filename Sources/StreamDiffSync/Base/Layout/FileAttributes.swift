@@ -6,6 +6,9 @@ import StreamDiffCore
 ///     | first name, length u16 | bytes | count u16 | count times (name, length u8 | bytes | value, length u32 | bytes)
 ///
 /// Integers are little-endian. Extended attributes are sorted by name.
+///
+/// Access times and `chattr` flags are not stored. A hard-linked file is stored under every name, so excluding one name
+/// leaves the others readable.
 struct FileAttributes: Hashable, Sendable {
   /// A pipe, socket or device. Its record is that of an empty file.
   struct Special: Hashable, Sendable {

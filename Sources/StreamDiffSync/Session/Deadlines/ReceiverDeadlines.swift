@@ -1,6 +1,9 @@
 import StreamDiffCore
 
 /// A receiver's rules for deadlines: what it tells the sender about them, and which operations it accepts.
+///
+/// A mirror's target and a snapshot expire nothing, and report no clock. A round that finds only due keys ends the
+/// session successfully, although the roots differ.
 struct ReceiverDeadlines: Sendable {
   /// Limits of `SealResult.dueKeys`. The sender treats further keys like those that another client has deleted.
   private static let listedKeys = 32 << 10

@@ -2,6 +2,9 @@ package import StreamDiffCore
 import Synchronization
 
 /// The receiver's side of deltas in one round: signs its content, and rebuilds operations from it. Calls block.
+///
+/// It keeps only offsets, and reads the old bytes again. Credit counts the bytes of groups and not those of their
+/// values, so the receiver rebuilds one group at a time and waits for its sink.
 package final class DeltaReceiver: Sendable {
   private let base: any DeltaBase
   private let signer: Mutex<Signer>

@@ -8,6 +8,9 @@ import Synchronization
 /// If the base equals the receiver's content, the `ChangeList` from it has what the first round would find. The deletion guard,
 /// the counts and the patch then all come from that list. Otherwise the receiver says which files it has, the patch leaves
 /// out the others, and the guard compares with the receiver, in a second call. The patch travels while it is encoded.
+///
+/// An interrupted push can continue with a partial patch too, because a half-written file still has its old record and
+/// pieces.
 final class PushPatchSender: Sendable {
   private struct Progress {
     /// The planned operations on files and keys, if the caller lists what is sent.

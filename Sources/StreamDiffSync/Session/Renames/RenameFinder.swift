@@ -46,6 +46,9 @@ extension ChangePlan {
 ///
 /// A log usually grows before it is rotated. Such a file is matched by its first piece or by its `RotatedName`. This orders
 /// the writes, but does not exempt a deletion from the guard.
+///
+/// The search takes up to 256 MiB, and the guard counts a rename that it misses as a deletion. The server stores
+/// renamed content under both names until the push ends.
 struct RenameFinder: Sendable {
   enum Side: Sendable {
     case local

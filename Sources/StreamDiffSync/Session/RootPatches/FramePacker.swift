@@ -2,6 +2,9 @@ import StreamDiffCore
 
 /// Compresses the data of each frame: against the encoder's first guess of its old content, or else against what a search of
 /// the base finds.
+///
+/// The first guess fails when tensors move between shards, behind a large insertion, and for a new checkpoint beside
+/// the old one. A repository's writer searches only a local base.
 struct FramePacker {
   struct Input: Sendable {
     let data: [UInt8]

@@ -1,6 +1,11 @@
 package import StreamDiffCore
 
 /// Encodes the patch between two contents of a keyspace, one frame at a time. Calls block.
+///
+/// The first guess of a frame's prefix aligns the two versions of a file by their shared pieces, and takes the dropped
+/// pieces within 1 MiB of the old position. The encoder gives up when the patch exceeds its budget, or both 4 MiB and
+/// three quarters of the put bytes. The largest file takes up to 300 MB of memory here, and about 150 MB in the
+/// decoder.
 package struct RootPatchEncoder {
   /// The header or one frame of a patch.
   package struct Part: Sendable {

@@ -4,6 +4,8 @@ import Synchronization
 /// Notices local edits in the destination of a continuous pull.
 ///
 /// The pull's own writes are reported like any others. They cause no round, because they lead to the root that it has pulled.
+///
+/// Edits of an atomic tree, an NDJSON file or a store are repaired only when the keyspace next changes.
 package final class WatchedDestination: Sendable {
   /// The pause after the destination could not be read.
   private static let retryInterval = Duration.seconds(1)

@@ -2,6 +2,10 @@ import StreamDiffCore
 import Synchronization
 
 /// Receives the patches of a pull, and keeps their download from one call to the next.
+///
+/// A pull decodes its patches before it changes a file, because the deletion guard must see the whole change. It uses
+/// unnamed files in `TMPDIR`, or the destination's file system if the changes need over half of the free space there.
+/// Only a deployment's next tree, which nobody sees, takes the pieces of a single whole patch at once.
 final class PullPatches: Sendable {
   /// The destination after the patches. After partial ones, its root may differ from the source's.
   struct Decoded: Sendable {

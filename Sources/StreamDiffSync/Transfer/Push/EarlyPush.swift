@@ -9,6 +9,10 @@ import StreamDiffCore
 /// An atomic push fills a draft in this way. `PushAttempt` then always continues the session, to publish the draft by its root.
 ///
 /// It sends the bytes that the scan has read (`ScanBlocks`), so the scan keeps pace with the session.
+///
+/// It first asks with a read whether the keyspace is empty, because opening a session would take the writer's turn. The
+/// server cannot tell without a root whether the push is complete, so the client checks the sealed root itself. The
+/// price is that a failed scan leaves an unfinished push or a draft.
 final class EarlyPush: Sendable {
   private enum Verdict {
     /// The scan has read every entry, and the push sends its result.

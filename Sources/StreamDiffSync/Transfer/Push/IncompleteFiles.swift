@@ -24,6 +24,10 @@ public struct HeldFile: Sendable {
 
 /// Finds the files of a push that must not replace the keyspace's copies: those that are open for writing, and SQLite
 /// databases whose files are not whole. It asks the server only if there is such a file.
+///
+/// If the keyspace has no copy of a held file, the push deletes nothing, because the file may have been renamed. For a
+/// live database, `--allow open-files` is safer than `--allow databases`, because it sends the file only when that is
+/// whole.
 struct IncompleteFiles {
   let source: DirectorySource
   let keyspace: KeyspaceName

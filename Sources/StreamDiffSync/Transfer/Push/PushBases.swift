@@ -5,6 +5,9 @@ import StreamDiffCore
 ///
 /// The candidates are `PushOptions.base`, then the copies of a `BaseStore`, then a `FormerSource`. Only the first one warns
 /// if it fails.
+///
+/// `--base` is always used, and a copy from `--keep-base` unless deltas are off. The base of a directory may differ
+/// from the keyspace in some files, but that of a plain keyspace must match exactly.
 struct PushBases: Sendable {
   /// What a scan of the source has led to.
   struct Choice: Sendable {

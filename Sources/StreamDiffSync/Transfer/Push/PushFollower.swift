@@ -4,6 +4,10 @@ import Synchronization
 /// Repeats the push of a directory or a file whenever its changes have settled.
 ///
 /// Each round is an ordinary push of the whole `WatchedTree`, so it compares, guards and publishes as any other.
+///
+/// Only a change of the source writes to the keyspace, so the effects of another push, a revert or a restore stay until
+/// the next round overwrites them. Without `--settle`, a slow build spans several rounds, and even a version may hold
+/// half of it.
 package struct PushFollower: Sendable {
   /// An idle follower compares this often, to warn if the keyspace has changed.
   private static let idleInterval = Duration.seconds(300)

@@ -3,6 +3,9 @@ import StreamDiffCore
 import Synchronization
 
 /// Copies the source of a keyspace's first release while that is being scanned and sent. Releasing it ends the copying.
+///
+/// The copies get names only after the commit, and only if their originals still have the scanned times, so a failed or
+/// killed release leaves nothing. That needs `O_TMPFILE` and `/proc`.
 final class EarlyCopy: Sendable {
   private final class Cancellation: Sendable {
     let isSet: Atomic<Bool> = Atomic(false)

@@ -9,6 +9,10 @@ package import StreamDiffCore
 ///     NAME:+9      the newest version is missing, so the keyspace has an older one. Release 0.6.0 reads this as NAME:9
 ///     NAME@7       the keyspace is as it was in v7 of the repository
 ///     +3           three more words did not fit
+///
+/// An incomplete backup replaces and prunes no earlier one, which may have the only copy of what it lacks. If the
+/// version of `stable` is missing, it records that channel as removed, so that no reader gets another version in its
+/// place. It always records the server's last version number, so that a restore reuses none.
 package struct BackupGaps: Hashable, Sendable {
   package enum Loss: Hashable, Sendable {
     case keyspace

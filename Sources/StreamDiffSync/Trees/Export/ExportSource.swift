@@ -9,6 +9,10 @@ package protocol BackupContent: SyncSource {
 }
 
 /// One keyspace of an export file, as the source of a push.
+///
+/// The pieces of a file are stored in digest order, and read in file order. The unpacked blocks of a large file
+/// therefore wait in `TMPDIR`, within a quarter of its free space. Without that space they are unpacked again, which is
+/// several times slower.
 final class ExportSource: BackupContent, DeltaBase {
   /// The entries that the exclusions leave.
   private struct Selection: ~Copyable {

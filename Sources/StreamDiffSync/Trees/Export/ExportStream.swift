@@ -2,6 +2,9 @@ import StreamDiffCore
 
 /// Checks an export while it passes through. It holds back the last parts and the footer until everything has been checked, so
 /// the output of a failed export never passes verification.
+///
+/// A stream cannot start again. It therefore fails if it is the first to meet damage on the server, and the next export
+/// saves the rest.
 package struct ExportStream: Sendable {
   /// The index lists one key for each block, so this is enough for some terabytes of typical data.
   private static let maximumTailBytes = 1 << 30

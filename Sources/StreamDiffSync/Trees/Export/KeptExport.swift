@@ -2,6 +2,10 @@ import Glibc
 import StreamDiffCore
 
 /// An earlier export that a new one did not overwrite, because it may hold data that the new one lacks.
+///
+/// It is kept if it is newer, is from another history, has a damaged index, or has a keyspace that is now missing or
+/// empty. A scheduled job also runs against an empty or damaged server, and must not destroy the last good copy. Other
+/// losses, such as the deletion of most entries, go unnoticed.
 public struct KeptExport: Hashable, Sendable {
   private static let maximumNames = 1000
 

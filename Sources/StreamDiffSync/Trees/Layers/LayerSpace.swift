@@ -2,6 +2,8 @@ import StreamDiffCore
 
 /// Counts the changes that a server decodes into layers. The layers may share a disk with the store, whose log and state
 /// must still have space for the same bytes.
+///
+/// The server compares instead if the changes exceed half of the space above its disk floor.
 struct LayerSpace: Sendable {
   /// Output between two checks of the disk.
   private static let checkBytes = 4 << 20

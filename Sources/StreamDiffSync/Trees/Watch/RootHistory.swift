@@ -14,6 +14,10 @@ package struct TreeRoot: Equatable, Sendable {
 }
 
 /// Tells files that were deleted from files that are out of sight, because their directory was replaced or unmounted.
+///
+/// If another directory has replaced the source, other than through a link, a following push sends its files but
+/// deletes nothing and publishes no version. An unmounted file system below the source counts as unreadable. A restart
+/// accepts either change.
 package struct RootHistory: Sendable {
   private var last: TreeRoot?
   /// Mounts that are gone, with no other in their place.

@@ -1,6 +1,10 @@
 import StreamDiffCore
 
 /// What inotify has shown of the writers of files. It is all that a process can learn about the files of other users.
+///
+/// A following push waits for the close of such a file. If it has not watched the file from the start, it waits for a
+/// pause instead, so a writer that pauses for longer has its partial file sent. Running as the owner or with
+/// `CAP_LEASE` gives exact answers, but only about writers on this host.
 package struct WriterTraces: Sendable {
   package enum Trace: Sendable {
     /// The file was written to, and not closed since.

@@ -2,6 +2,9 @@ import StreamDiffCore
 
 /// Collects the `SourceFacts` that need only the walk of a source. It reads the few files that their names or sizes single out.
 /// All functions block.
+///
+/// These signs are cheap, and so incomplete. A Git LFS pointer with extensions is too long to be examined, and a lost
+/// execute bit is noticed only at the top or in a `bin` directory, for a file that keeps its name.
 struct WalkSurvey {
   static let ignoreFile: [UInt8] = Array(SourceFacts.ignoreFile.utf8)
   /// The most files whose first bytes are read, to find programs among them.

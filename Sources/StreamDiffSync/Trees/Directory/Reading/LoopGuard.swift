@@ -2,6 +2,8 @@ import Glibc
 import StreamDiffCore
 
 /// Keeps a walk that follows links finite.
+///
+/// A link that is switched during such a walk can mix two trees in one push.
 struct LoopGuard {
   /// The most paths by which a walk enters one directory. Without a limit, n directories with two links each to the next one
   /// would yield 2ⁿ paths.

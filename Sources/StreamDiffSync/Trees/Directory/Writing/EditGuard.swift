@@ -6,6 +6,10 @@ import Synchronization
 ///
 /// One `stat` settles the usual case. If only a file's times or inode number differ, its bytes decide, so that neither
 /// `touch` nor a file system with unstable inode numbers holds a pull back.
+///
+/// It is no lock. It misses a write between the `stat` and the rename, a later write through a descriptor of the old
+/// file, and an edit that keeps the size and the modification time. An atomic pull and a pull with `--delete` do not
+/// check at all.
 struct EditGuard {
   /// Whether the keyspace's version replaces an edited file all the same, as it does for a follower.
   let undoesEdits: Bool

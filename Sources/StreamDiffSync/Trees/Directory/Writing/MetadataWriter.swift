@@ -3,6 +3,10 @@ import StreamDiffCore
 
 /// The part of a pull that changes no content: modes, the permissions of replaced files, and an archive's attributes and
 /// hard links.
+///
+/// Every pull of an archive restores times, hard links, pipes, sockets and `user.*` attributes. Owners, other
+/// attributes and devices need `--archive`, because they would let a writer create setuid programs. A replaced file
+/// never keeps set-id bits or capabilities.
 final class MetadataWriter {
   enum Update {
     case unchanged

@@ -5,6 +5,9 @@ import StreamDiffCore
 /// Operations arrive in key order, so the new name of a renamed file may come long after the old name's replacement.
 /// A file therefore gets its name early, in a batch, only if it destroys no content that another path may need. All
 /// other changes wait for a `RoundCommit`, also across broken connections.
+///
+/// Replacements wait for the end of a round if they may be part of a rename, or total at most 64 MiB. So do those from
+/// a patch that take at most half of the free space, because a killed pull can then use its patch again.
 final class StagedChanges {
   enum Source {
     /// The number in a temporary name.
