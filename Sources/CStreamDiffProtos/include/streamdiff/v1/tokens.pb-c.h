@@ -30,7 +30,7 @@ struct  Streamdiff__V1__TokenRecords
 {
   ProtobufCMessage base;
   /*
-   * at most 500; TokenDesign.md has their format
+   * at most 500; Formats.md has their format
    */
   size_t n_records;
   ProtobufCBinaryData *records;
