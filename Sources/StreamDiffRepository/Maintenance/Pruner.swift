@@ -33,7 +33,7 @@ package struct PruneResult: Sendable {
 /// generation, and its swap fails once the head has changed. So if a head does not reach an object of an earlier generation,
 /// no later head does either.
 ///
-/// It never deletes files that StreamDiff did not write. If a needed manifest is unreadable, or the newest version
+/// A prune never deletes files that StreamDiff did not write. If a needed manifest is unreadable, or the newest version
 /// lacks an object, it changes nothing.
 package actor Pruner {
   /// How often a prune starts again because a writer has replaced the head.

@@ -10,8 +10,9 @@ import StreamDiffStores
 /// copies what differs. So the first copy, later changes and repairs take the same path, and nothing is queued for a
 /// side that is down. The copier runs on a thread that may block, and ends with the first error.
 ///
-/// The price is that the leader reads the whole store again after an election, a gap in the change feed or the move of
-/// a cluster slot. The copy may also omit intermediate values, and reorder the changes of different keys.
+/// The price of this design is that the leader reads the whole store again after an election, a gap in the change feed
+/// or the move of a cluster slot. The copy may also omit intermediate values, and reorder the changes of different
+/// keys.
 final class MigrationCopier {
   private static let period = Duration.milliseconds(20)
   /// Barriers also show that the feed is alive. Each adds a revision to etcd, so an idle migration takes few.

@@ -3,8 +3,8 @@ import Synchronization
 /// Files ready to become segments: filled with zeros on a separate thread, or recycled. Overwriting existing blocks
 /// syncs in half the time of writing new ones, and no record waits for the filling.
 ///
-/// An idle replica thus holds 128 MiB of log. `STREAMDIFF_LOG_PREFILL=off` turns the filling off for short-lived
-/// servers, and does not affect durability.
+/// An idle replica holds 128 MiB of log. `STREAMDIFF_LOG_PREFILL=off` turns the filling off for short-lived servers,
+/// and does not affect durability.
 final class SpareSegments: Sendable {
   /// Spares to keep: enough for a first push of 128 MiB, and little disk space for a group without traffic.
   static let target = 2

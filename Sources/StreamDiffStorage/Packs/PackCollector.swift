@@ -6,9 +6,9 @@ import Synchronization
 ///
 /// A pack is *retired* once the flushed state has no record that names it, and removed once no older reader is left.
 ///
-/// It first removes the packs without live pieces, which needs no disk space. It skips those that a slow reader holds,
-/// because rewriting them would only take more space. Unlike compactions, collections never pause, so garbage cannot
-/// pile up under constant updates.
+/// The collector first removes the packs without live pieces, which needs no disk space. It skips those that a slow
+/// reader holds, because rewriting them would only take more space. Unlike compactions, collections never pause, so
+/// garbage cannot pile up under constant updates.
 package struct PackCollector {
   package struct Survey: Sendable {
     /// The packs that have live pieces.

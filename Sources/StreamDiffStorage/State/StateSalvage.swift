@@ -8,7 +8,7 @@ import StreamDiffCore
 ///
 /// Packs are linked, and a verified piece keeps its place. `PackCollector.salvageDamaged` then replaces the damaged packs.
 ///
-/// That needs space for a second copy of the database and of the damaged packs.
+/// Salvage needs space for a second copy of the database and of the damaged packs.
 package final class StateSalvage: @unchecked Sendable {  // one thread at a time uses it
   private static let stepBytes = 4 << 20
 

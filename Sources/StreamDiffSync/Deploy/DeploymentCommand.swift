@@ -3,10 +3,10 @@ import StreamDiffTransport
 
 /// Runs `DeploymentOptions.check` or `activate`, so that one that hangs does not hold the next version back.
 ///
-/// A following pull ends the command a grace after a newer version has arrived. Any pull ends it at its timeout and at
-/// a signal. It also ends what a failed `--check` leaves running, but not a service that a finished `--exec` has
-/// started, nor a process that has left the command's session. `--check` sees a new tree under a temporary name, and
-/// `--exec` may run twice for one tree.
+/// A following pull gives the command only `--exec-grace` more once a newer version has arrived. Any pull ends it at
+/// its timeout and at a signal. It also ends what a failed `--check` leaves running, but not a service that a finished
+/// `--exec` has started, nor a process that has left the command's session. `--check` sees a new tree under a temporary
+/// name, and `--exec` may run twice for one tree.
 struct DeploymentCommand: Sendable {
   private static let firstNotice = Duration.seconds(5)
   private static let noticePeriod = Duration.seconds(60)

@@ -7,7 +7,7 @@
 ///           one or more CAs. All but the first are DER.
 ///     u32   the CRC32C of all bytes before it
 ///
-/// The line survives line breaks, quotes and the `>` of a mail.
+/// A token survives line breaks, quotes and the `>` of a mail.
 package struct AccessToken: Hashable, Sendable {
   /// Why a text holds no usable token. No description quotes the text.
   package enum Fault: Error, Hashable, Sendable, CustomStringConvertible {

@@ -2,8 +2,8 @@
 ///
 /// A reader creates both. SQLite builds the index from the log, so neither holds data while the log is empty.
 ///
-/// They then cause no hold or warning, and are set aside only with their database. Excluding one does not carry it to
-/// the next tree unless the database is excluded too, because SQLite would apply it to another version.
+/// With an empty log, they cause no hold or warning, and are set aside only with their database. Excluding one does not
+/// carry it to the next tree unless the database is excluded too, because SQLite would apply it to another version.
 package struct WriteAheadFile: Hashable, Sendable {
   private static let logSuffix: [UInt8] = Array("-wal".utf8)
   private static let indexSuffix: [UInt8] = Array("-shm".utf8)

@@ -7,8 +7,8 @@
 ///
 /// Any move of the channel removes the record.
 ///
-/// It lies in the keyspace's history, so it is part of the group root, and travels in repairs. Backups and mirrors do
-/// not copy it, and a forced group ignores it. A plain copy of a data directory continues its rollouts.
+/// The record lies in the keyspace's history, so it is part of the group root, and travels in repairs. Backups and
+/// mirrors do not copy it, and a forced group ignores it. A plain copy of a data directory continues its rollouts.
 ///
 /// A halted rollback never resumes by itself, because its operator may have decided otherwise. A fix during a halted
 /// return has to move the channel first, and until it has finished, `rollback` needs `--to`, because neither version is

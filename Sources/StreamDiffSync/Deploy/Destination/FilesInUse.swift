@@ -5,7 +5,7 @@ import StreamDiffCore
 ///
 /// SQLite finds a database's journal by its path. With two paths, two processes keep separate journals for one file.
 ///
-/// It looks for locks and journals, but cannot see the locks of other hosts or PID namespaces.
+/// The search looks for locks and journals, but cannot see the locks of other hosts or PID namespaces.
 struct FilesInUse: Sendable {
   static let journals: [String] = SQLiteLog.suffixes
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]

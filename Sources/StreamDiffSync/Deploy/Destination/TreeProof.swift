@@ -6,10 +6,10 @@ import StreamDiffCore
 /// The seal says what each file must hold, but its sizes and times prove nothing. A file counts only if the scan cache or the
 /// `FormerFiles` have its whole stamp, which includes the change time. Any other file is read.
 ///
-/// The tree keeps its name, so after a revert only the seal and `STREAMDIFF_VERSION` have the new number. `--check`
-/// runs under that name, where a program from the tree's last turn may still be running. If anything but bytecode and
-/// empty SQLite logs was edited or added, the pull links a new tree from the kept one instead, and fetches the edited
-/// files.
+/// At the switch, the tree keeps its name, so after a revert only the seal and `STREAMDIFF_VERSION` have the new
+/// number. `--check` runs under that name, where a program from the tree's last turn may still be running. If anything
+/// but bytecode and empty SQLite logs was edited or added, the pull links a new tree from the kept one instead, and
+/// fetches the edited files.
 struct TreeProof: Sendable {
   enum Finding: Sendable {
     case proven(TreeProof)

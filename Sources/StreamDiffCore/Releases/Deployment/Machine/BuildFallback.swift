@@ -5,8 +5,8 @@
 ///
 /// An operator's rollback thereby takes the same steps as the way back from a failed `--exec`.
 ///
-/// If no new tree fits, it switches to the kept one with its added files, and even with edits, which it reports. Nor
-/// can a bad version block the rollback through the deletion guard. A single pull makes these exceptions only with
+/// If no new tree fits, the round switches to the kept one with its added files, and even with edits, which it reports.
+/// Nor can a bad version block the rollback through the deletion guard. A single pull makes these exceptions only with
 /// `--rollback-on-failure`.
 struct BuildFallback: Sendable {
   typealias Failure = (cause: FailureCause, detail: String, freeBytes: UInt64)
