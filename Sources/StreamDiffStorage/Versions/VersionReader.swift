@@ -1,6 +1,9 @@
 package import StreamDiffCore
 
 /// A versioned keyspace in a stored view. It rebuilds the entries and the Merkle tree of each retained version.
+///
+/// A reader resolves a tag once. If that version is forgotten meanwhile, the read may fail, but it never continues with
+/// another one.
 struct VersionReader: Sendable {
   let stored: StoredView
   let keyspace: KeyspaceRecord

@@ -6,6 +6,10 @@
 ///
 /// `--peers` has to list every member, so one that will not come back gets an unused address, and is removed afterwards.
 /// A group of one needs only `--advertise`.
+///
+/// The override lies in the file `addresses`, so it outlasts a restart without `--readdress`. It affects only
+/// connections and redirects, and so changes no root. `--readdress` also drops the addresses of the family's other
+/// groups, so that a clone does not call them.
 public struct AddressOverride: Hashable, Sendable {
   /// The address of a member that the override does not name. Neither members nor clients connect to port 0.
   public static let unknownAddress = "unknown.invalid:0"
