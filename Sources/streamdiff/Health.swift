@@ -19,7 +19,8 @@ struct Health: AsyncParsableCommand {
       machines. It finds its token as `publish` does. After a server's start, it waits up to 30s for the machines to report again.
 
       Without NAME, it finds the members through any of them, asks each one directly, and lists all alarms with their remedies. \
-      That needs no quorum, and any role may run it.
+      That needs no quorum, and any role may run it. After a failover it checks the successor, unless --server names one fenced \
+      member.
 
       Exit codes: 0 healthy, 1 a person is needed, or a member has an alarm or does not answer, 4 no server answers, 5 refused \
       (certificates), 64 wrong usage.
@@ -56,8 +57,10 @@ struct Health: AsyncParsableCommand {
   }
 
   func run() async throws {
-    guard let target else { return try await checkMembers(on: Connection(server)) }
-    try await check(target, on: .forVerb(server))
+    if let target { return try await check(target, on: .forVerb(server)) }
+    var connection = try Connection(server)
+    connection.inspectsServer = true
+    try await checkMembers(on: connection)
   }
 
   private func check(_ target: ChannelSelection, on connection: Connection) async throws {

@@ -29,17 +29,6 @@ extension StreamDiffClient {
     throw ClientFailure(.failed, "other commands keep changing the announced addresses: try again")
   }
 
-  /// Finds a member of the group after the token's addresses have failed.
-  /// - Returns: `nil` if the client has no fallbacks, or if none responds.
-  func respondingFallback() async -> ServerAddress? {
-    guard connection.addressBook?.fallbacks.isEmpty == false else { return nil }
-    let request = StatusRequest(skipRoots: true).encode()
-    let response = try? await connection.run(isPatient: false) { rpc in
-      try await rpc.unary(Self.path("Group/Status"), request, timeout: Dialer.connectTimeout)
-    }
-    return response == nil ? nil : connection.server
-  }
-
   /// Asks the server in use what would keep clients from following it to one of these hosts.
   package func checkMove(to hosts: [String]) async throws -> (sendsAddresses: Bool, uncertified: [String]) {
     try await connection.run { rpc in

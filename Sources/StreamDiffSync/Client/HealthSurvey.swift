@@ -1,14 +1,18 @@
+import NIOCore
 package import StreamDiffCore
 import StreamDiffTransport
+import StreamDiffWire
 
 extension StreamDiffClient {
   /// Asks this client's servers, and then every other member that they list, for its own status. Needs no quorum.
+  /// A client that avoids superseded groups looks for their successor, and describes that.
   /// - Parameter timeout: the time that each server has to answer. Servers are asked in parallel.
   /// - Throws: if no server answers.
   package func groupHealth(timeout: Duration) async throws(ClientFailure) -> GroupHealth {
     var answers: [(address: String, answer: GroupHealth.Answer)] = []
     var failures: [ClientFailure] = []
     var pending = connection.servers.map(\.description)
+    var hasSearched = false
     while true {
       for (address, result) in await ask(pending, timeout: timeout) {
         switch result {
@@ -20,8 +24,9 @@ extension StreamDiffClient {
             (address, failure.isDeclined ? .notServing(failure.detail) : .failure(failure.detail)))
         }
       }
-      guard let health = GroupHealth(answers) else {
-        if answers.count == connection.servers.count, let member = await respondingFallback() {
+      guard let health = GroupHealth(answers, avoiding: supersededGroups(among: answers.map(\.answer))) else {
+        let hasFallbacks = connection.addressBook?.fallbacks.isEmpty == false
+        if hasFallbacks, !exchange(&hasSearched, with: true), let member = await respondingMember() {
           pending = [member.description]
           continue
         }
@@ -33,8 +38,33 @@ extension StreamDiffClient {
       pending = health.rows.filter { $0.report == nil }.map(\.member.address).filter { address in
         !answers.contains { $0.address == address }
       }
+      if pending.isEmpty, health.isSuperseded, !exchange(&hasSearched, with: true),
+        let member = await respondingMember()
+      {
+        pending = [member.description]
+      }
       if pending.isEmpty { return health }
     }
+  }
+
+  /// Empty if this client takes any group.
+  private func supersededGroups(among answers: [GroupHealth.Answer]) -> Set<String> {
+    guard let known = groupMemory?.known else { return [] }
+    var groups: Set<String> = []
+    for case .report(let report) in answers {
+      let isRemembered = GroupID(report.group).flatMap(known.successor) != nil
+      if report.isFenced || isRemembered { groups.insert(report.group) }
+    }
+    return groups
+  }
+
+  /// Finds a member as any other call would: at a fallback address, or where a fenced member sends this client.
+  private func respondingMember() async -> ServerAddress? {
+    let request = StatusRequest(skipRoots: true).encode()
+    let response = try? await connection.run(isPatient: false) { rpc in
+      try await rpc.unary(Self.path("Group/Status"), request, timeout: Dialer.connectTimeout)
+    }
+    return response == nil ? nil : connection.server
   }
 
   /// - Returns: the results in the order of `addresses`.

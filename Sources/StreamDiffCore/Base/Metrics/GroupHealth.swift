@@ -74,13 +74,21 @@ package struct GroupHealth: Sendable {
   /// The report whose member list counts: the newest leader's, or else that of the member with the newest state.
   private let reference: Report
 
-  /// - Parameter answers: by the address that was asked, in the order of the user's list.
+  /// Whether the described group is known to have a successor, although the caller avoids such groups.
+  package let isSuperseded: Bool
+
+  /// - Parameters:
+  ///   - answers: by the address that was asked, in the order of the user's list. The first group among them is described.
+  ///   - outdated: the groups that have a successor. Any other group is described in their place.
   /// - Returns: `nil` if no server has reported.
-  package init?(_ answers: [(address: String, answer: Answer)]) {
+  package init?(_ answers: [(address: String, answer: Answer)], avoiding outdated: Set<String> = []) {
     let all = answers.compactMap { each -> (address: String, report: Report)? in
       if case .report(let report) = each.answer { (each.address, report) } else { nil }
     }
-    guard let first = all.first else { return nil }
+    guard let first = all.first(where: { !outdated.contains($0.report.group) }) ?? all.first else {
+      return nil
+    }
+    isSuperseded = outdated.contains(first.report.group)
     // Single servers have no group id, so only the address tells them apart.
     func belongs(_ each: (address: String, report: Report)) -> Bool {
       each.report.group == first.report.group
@@ -116,11 +124,18 @@ package struct GroupHealth: Sendable {
       }
     } else if let survivor {
       add(.unheardSuccessor(survivor.report.group, at: survivor.address))
+    } else if isSuperseded {
+      add(.unfenced(first.report.group, at: first.address))
     } else {
       judgeContact()
       collectAlarms()
       compareTokens()
-      for stranger in strangers { add(stranger.report, at: stranger.address, outsideGroupOf: first.address) }
+      for (address, stranger) in strangers {
+        let isUnfenced = outdated.contains(stranger.group) && !stranger.isFenced
+        add(
+          isUnfenced
+            ? .unfenced(stranger.group, at: address) : .stranger(stranger, at: address, to: first.address))
+      }
     }
     if leader == nil, findings.isEmpty {
       add(Alarm(.critical, "no member leads the group", remedy: Alarm.quorumRemedy))
@@ -138,14 +153,6 @@ package struct GroupHealth: Sendable {
       return rows.count == 1 ? "the server is healthy" : "all \(rows.count) members are healthy"
     }
     return worst.alarm.problem + (findings.count > 1 ? " (and \(findings.count - 1) more)" : "")
-  }
-
-  private mutating func add(_ stranger: Report, at address: String, outsideGroupOf first: String) {
-    let remedy =
-      stranger.isFenced
-      ? "It is fenced. Remove it from `--server`, or start it with an empty data directory, and add it again."
-      : "Name the members of one group in `--server`, and check their addresses."
-    add(Alarm(.warning, "the server at \(address) is not in the group of \(first)", remedy: remedy))
   }
 
   /// Tells members that the group has lost from those that only this client cannot reach.
@@ -239,6 +246,29 @@ package struct GroupHealth: Sendable {
 }
 
 extension Alarm {
+  /// A member of a group that has a successor still serves clients.
+  package static func unfenced(_ group: String, at address: String) -> Alarm {
+    Alarm(
+      .critical, "a member of the superseded group \(group) runs at \(address), and is not fenced",
+      remedy:
+        "Stop it, because clients may still use it. It fences itself only if it runs 0.10.0 or later, and can reach its successor."
+    )
+  }
+
+  fileprivate static func stranger(_ report: GroupHealth.Report, at address: String, to first: String)
+    -> Alarm
+  {
+    guard report.isFenced else {
+      let remedy = "Name the members of one group in `--server`, and check their addresses."
+      return Alarm(.warning, "the server at \(address) is not in the group of \(first)", remedy: remedy)
+    }
+    return Alarm(
+      .warning, "the server at \(address) is fenced, and serves no client",
+      remedy:
+        "Start it with an empty data directory and add it again, or stop it. Before that, run this command with "
+        + "`--server \(address)` to see whether it has writes that the failover has lost.")
+  }
+
   fileprivate static func unheardSuccessor(_ group: String, at address: String) -> Alarm {
     Alarm(
       .critical, "the member at \(address) has been forced into group \(group), and this group is not fenced",

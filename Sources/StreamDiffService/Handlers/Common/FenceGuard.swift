@@ -14,7 +14,9 @@ extension GroupFence {
   /// Comes before the check of roles, because a token may have been granted by the successor alone.
   func refusal(of head: GRPCRequestHead) -> RPCError? {
     guard let refusal = refusal() else { return refusal(ofClientWith: head.metadata) }
-    return Self.isExempt(head.path) ? nil : refusal
+    // A client that avoids superseded groups would discard the status. The refusal tells it where the successor is.
+    let avoidsGroup = head.path == SuccessionQuestion.statusPath && head.metadata[GroupStanding.field] != nil
+    return Self.isExempt(head.path) && !avoidsGroup ? nil : refusal
   }
 
   /// Ends the open calls of clients when the member is fenced, so that watchers move to the successor.

@@ -146,4 +146,25 @@ struct GroupHealthTests {
       (172_800, "2 d"), (.nan, "unknown"),
     ] as [(Double, String)])
   func time(seconds: Double, text: String) { #expect(readable(seconds: seconds) == text) }
+
+  @Test(
+    "a successor is described in place of a superseded group that answers first", arguments: [true, false])
+  func successor(isFenced: Bool) throws {
+    let east = Self.member(1) { $0.isFenced = isFenced }
+    let west = Self.member(3, leader: 3) {
+      $0.group = "successor"
+      $0.members.removeFirst(2)
+    }
+    let health = try #require(GroupHealth([east, west], avoiding: ["group"]))
+    #expect(health.leader == NodeID(3) && health.rows.count == 1 && !health.isSuperseded)
+    #expect(health.level == (isFenced ? .warning : .critical))
+    #expect(health.summary.contains(isFenced ? "host1 is fenced" : "host1, and is not fenced"))
+    #expect(GroupHealth([east, west])?.leader == NodeID(1))
+  }
+
+  @Test("a group that the client knows to be superseded is never healthy")
+  func superseded() throws {
+    let health = try #require(GroupHealth((1...3).map { Self.member($0) }, avoiding: ["group"]))
+    #expect(health.isSuperseded && health.level == .critical)
+  }
 }
