@@ -19,7 +19,7 @@ package enum IndexSkip {
     let log = try WriteAheadLog(
       opening: directory.logPath, fileSystem: configuration.fileSystem, preparesSpares: false)
     defer { log.close() }
-    guard try endsWithNewGroup(log) else { return nil }
+    guard let opening = try openingOfNewGroup(log) else { return nil }
     // The second state has the newest format.
     try DataDirectory.raiseFormat(of: directory.path, configuration.fileSystem)
     let base = EntryID(draw(log.lastIndex), term: log.lastTerm)
@@ -27,19 +27,28 @@ package enum IndexSkip {
     let store = try cloneState(beside: log, to: directory.statePath(next.number), directory, configuration)
     try store.startCompaction()
     try replay(log, into: store, through: log.lastIndex)
-    try store.commit(try store.transaction(), appliedIndex: base.index, term: base.term)
+    var transaction = try store.transaction()
+    var machine = StateMachine()
+    _ = try machine.apply(opening, at: log.lastIndex, to: &transaction)
+    try store.commit(transaction, appliedIndex: base.index, term: base.term)
     try store.close()
     try log.begin(with: next)
     return base.index
   }
 
+  /// The command that begins an epoch at the entry which formed the new group. That ends the last epoch of the lost group, so a
+  /// watcher, a mirror or a backup can tell whether the survivor has all that it has seen.
+  ///
   /// A leader's first entry is never a list of members, so only `LostGroup` begins a term with one.
-  private static func endsWithNewGroup(_ log: WriteAheadLog) throws(StorageError) -> Bool {
+  /// - Returns: `nil` unless the log ends with that entry.
+  private static func openingOfNewGroup(_ log: WriteAheadLog) throws(StorageError) -> Command? {
     let last = log.lastIndex
-    guard last >= log.firstIndex, log.term(at: LogIndex(last.rawValue - 1)) != log.lastTerm,
-      let entry = try log.entries(last..<last + 1, maximumBytes: 0).first
-    else { return false }
-    return Command.members(in: entry.payload) != nil
+    guard last >= log.firstIndex, let previous = log.term(at: LogIndex(last.rawValue - 1)),
+      previous != log.lastTerm, let entry = try log.entries(last..<last + 1, maximumBytes: 0).first,
+      let members = Command.members(in: entry.payload)
+    else { return nil }
+    var random = SplitMix64(seed: members.group.high)
+    return Epoch.opening(EpochID(using: &random), term: log.lastTerm, after: previous)
   }
 
   private static func cloneState(

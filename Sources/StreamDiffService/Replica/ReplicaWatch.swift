@@ -388,6 +388,6 @@ final class ReplicaWatch {
     GRPCStatus(
       .outOfRange,
       "the changes after index \(cursor.index.rawValue) are beyond this member's --watch-history, or from "
-        + "before a restore: scan, then watch after the index of the scan")
+        + "before a restore or a failover: scan, then watch after the index of the scan")
   }
 }

@@ -21,7 +21,7 @@ extension TreeSwitcher {
       await FileThreads.run({ deployment.current }) != previous
     {
       observer.warn(
-        "\(deployment.path(of: previous)) may hold a version that the restored server has lost, so it stays until you delete it"
+        "\(deployment.path(of: previous)) may hold a version that the server has lost in a restore or a failover, so it stays until you delete it"
       )
     }
     if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {

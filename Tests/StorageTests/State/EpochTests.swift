@@ -94,4 +94,18 @@ import Testing
       #expect(HistoryID(text) == nil)
     }
   }
+
+  @Test("a watcher skips a forced survivor's gap only from the last entry that the survivor had")
+  func forcedGap() throws {
+    let store = try store(ledBy: [1])
+    let base = LogIndex(1 << 41)
+    try apply([Epoch.opening(Self.id(2), term: Term(2), after: Term(1))], term: Term(2), to: store)
+    try store.commit(try store.transaction(), appliedIndex: base, term: Term(2))
+    try lead(store, epoch: 3)
+    #expect(store.ancestry(of: LogIndex(10), in: Self.id(1)) == .shared)
+    #expect(store.ancestry(of: LogIndex(11), in: Self.id(1)) == .diverged)
+    let epochs = store.history.epochs
+    #expect(epochs.continuation(of: LogIndex(10)) == base)
+    for index in [.zero, LogIndex(9), base, base + 5] { #expect(epochs.continuation(of: index) == index) }
+  }
 }

@@ -60,6 +60,16 @@ package struct EpochHistory: Hashable, Sendable {
     return (next?.previousTerm ?? applied.term) == epochs[position].term ? .shared : .unknown
   }
 
+  /// The index after which the log continues a `shared` one. It is later only for the last entry that a forced survivor had,
+  /// because no key changes between that entry and the end of the survivor's gap.
+  package func continuation(of index: LogIndex) -> LogIndex {
+    let next = epochs.partitioningIndex { $0.start > index }
+    guard next + 1 < epochs.count else { return index }
+    let (forced, first) = (epochs[next], epochs[next + 1])
+    let hasGap = LogIndex(first.start - forced.start).followsRestore && first.previousTerm == forced.term
+    return hasGap && forced.start == index + 1 ? LogIndex(first.start.rawValue - 1) : index
+  }
+
   /// A new leader's first commands: they begin its epoch, and remove the epochs beyond the capacity.
   package func commands(beginning id: EpochID, term: Term, after previous: Term) -> [Command] {
     [Epoch.opening(id, term: term, after: previous)]

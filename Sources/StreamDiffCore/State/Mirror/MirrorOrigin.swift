@@ -84,7 +84,7 @@ package struct MirrorOrigin: Hashable, Sendable {
         "the source is a mirror of the target, which would be a loop: run `mirror --detach` on the source first"
     }
     if upstream.count >= Self.longestChain { return "a chain has at most \(Self.longestChain) mirrors" }
-    return record.flatMap(mismatch(with:)).map(Self.refusal(ofLoss:))
+    return record.flatMap { mismatch(with: $0) }.map(Self.refusal(ofLoss:))
   }
 
   /// The target's version that its channel is to name; `nil` if the content has to be copied first.
@@ -104,8 +104,9 @@ package struct MirrorOrigin: Hashable, Sendable {
   }
 
   /// Why this is not the source that the record follows.
-  func mismatch(with record: MirrorRecord) -> String? {
-    if !identity.matches(record.source) {
+  /// - Parameter isContinuation: whether the source has shown that its log begins with all that the target has received.
+  func mismatch(with record: MirrorRecord, isContinuation: Bool = false) -> String? {
+    if !identity.matches(record.source), !isContinuation {
       return
         "the source has another identity: the target mirrors group \(record.source), not \(identity.group)"
     }

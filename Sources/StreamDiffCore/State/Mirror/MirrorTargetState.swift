@@ -31,7 +31,8 @@ package struct MirrorTargetState: Sendable {
   package func loss(copying origin: MirrorOrigin, rootsDiffered: Bool = false) -> String? {
     let history = MirrorHistory.current(self.history, record: record)
     if let record {
-      if let mismatch = origin.mismatch(with: record) { return mismatch }
+      let isContinuation = history.map(origin.continues) ?? false
+      if let mismatch = origin.mismatch(with: record, isContinuation: isContinuation) { return mismatch }
       if let history, history.source == record.source, history.detachedRoot == nil {
         if let rollback = origin.rollback(since: history) { return rollback }
         if let undone = moveFromBeforeAttach(copying: origin) { return undone }
@@ -168,17 +169,22 @@ extension MirrorOrigin {
     return past.epochs.ancestry(of: anchor.index, in: anchor.epoch, applied: EntryID(index, term: past.term))
   }
 
+  /// Whether the source's log begins with all that the target has received. A forced survivor has that under another id.
+  fileprivate func continues(_ history: MirrorHistory) -> Bool {
+    history.anchor?.index == history.index && ancestry(of: history) == .shared
+  }
+
   /// Why the source may lack writes that the target received from it.
   fileprivate func rollback(since history: MirrorHistory) -> String? {
     let mirrored = "the mirrored index \(history.index.rawValue)"
+    // The index of a forced group skips ahead, so it no longer shows what the survivor lacked.
+    let hasSkipped = index.followsRestore && !history.index.followsRestore
+    let isForced = hasSkipped || !identity.matches(history.source)
     switch index < history.index ? .ahead : ancestry(of: history) {
-    case .shared: return nil
-    case .unknown:
-      // The index of a forced group skips ahead, so it no longer shows what the survivor lacked.
-      let hasSkipped = index.followsRestore && !history.index.followsRestore
-      guard hasSkipped || !identity.matches(history.source) else { return nil }
+    case .unknown where isForced, .diverged where isForced:
       return
         "the source was forced into a new group, and cannot show that it has all writes up to \(mirrored)"
+    case .shared, .unknown: return nil
     case .ahead: return "the source is at index \(index.rawValue), lower than \(mirrored), as after a restore"
     case .diverged:
       return

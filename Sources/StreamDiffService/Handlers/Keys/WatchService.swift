@@ -55,7 +55,7 @@ struct WatchService: Sendable {
         "the scan read a migration's store while the group was not following it: scan again when the gate `copy` in "
           + "`streamdiff migrate status` is open")
     }
-    try await checkPosition(of: request, for: read)
+    let after = try await checkPosition(of: request, for: read)
     // A follower whose tree is current pulls only after its next patch has been started.
     replica.patches.notePull(of: keyspace, by: stream.peer, with: tuning.settings(for: stream.peer))
     var filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
@@ -65,7 +65,7 @@ struct WatchService: Sendable {
     watch.reserve = { try await stream.reserveSpace(for: $0) }
     watch.interval = request.interval
     let tagged = AsyncCondition<TagTarget?>(nil)
-    try await watch.run(after: request.after == .zero || request.tag != nil ? nil : request.after) { update in
+    try await watch.run(after: request.after == .zero || request.tag != nil ? nil : after) { update in
       anticipatePull(
         after: update, of: request.tag, in: keyspace,
         from: tagged.withLock { exchange(&$0, with: update.tagged ?? $0) })
@@ -94,7 +94,8 @@ struct WatchService: Sendable {
   }
 
   /// Checks that the watcher's index is in this replica's past. An epoch proves that on every member; otherwise the group id decides.
-  private func checkPosition(of request: WatchRequest, for read: ReadCall) async throws {
+  /// - Returns: the index after which this replica's log has the watcher's next change.
+  private func checkPosition(of request: WatchRequest, for read: ReadCall) async throws -> LogIndex {
     if request.epoch == nil { try await checkGroup(request.group) }
     do {
       // Zero would not be a position to resume from.
@@ -105,8 +106,10 @@ struct WatchService: Sendable {
     }
     let cause: String
     switch replica.store.ancestry(of: request.reachedIndex, in: request.epoch) {
-    case .shared: return
-    case .unknown: return try await checkGroup(request.group)
+    case .shared: return replica.store.history.epochs.continuation(of: request.after)
+    case .unknown:
+      try await checkGroup(request.group)
+      return request.after
     case .diverged, .ahead:
       try await checkGroup(request.group)
       cause = "is from another history, as after the data directories were put back from an older copy"

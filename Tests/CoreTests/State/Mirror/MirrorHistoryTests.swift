@@ -240,4 +240,17 @@ import Testing
     #expect(indexes(epoch: 5) == [], "it was rolled back")
     #expect(indexes(group: 3) == [])
   }
+
+  @Test(
+    "an attached mirror follows a forced survivor only if that has all it has received",
+    arguments: [50, 51] as [UInt64])
+  func survivor(received: UInt64) {
+    let first = Self.origin(1, at: 10)
+    let stored = MirrorHistory.receiving(first, by: Self.record(of: first, at: 0), stored: nil)
+    let target = Self.target(
+      9, holding: "copied", record: Self.record(of: first, at: received), history: stored)
+    let survivor = Self.origin(2, at: 1 << 41, epochs: [(1, 1), (2, 51), (3, 1 << 41)])
+    #expect((target.loss(copying: survivor) == nil) == (received == 50))
+    #expect(target.loss(copying: Self.origin(2, at: 1 << 41))?.contains("another identity") == true)
+  }
 }
