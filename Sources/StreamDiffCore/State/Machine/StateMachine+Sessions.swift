@@ -54,8 +54,10 @@ extension StateMachine {
     table.advance(to: opening.time)
     let known = try transaction.session(opening.id)
     var refusal = table.refusal(of: opening, record: known)
-    if refusal == nil, let request = opening.writes {
-      refusal = try write(request, as: opening.id, table, at: index, &transaction)
+    // An epoch needs no session. Without it, an election would hide from clients that older data directories were put back.
+    let isEpoch = transaction.featureLevel >= .ledger && Epoch.isOpened(by: opening)
+    if refusal == nil || refusal == .tooManySessions && isEpoch, let request = opening.writes {
+      refusal = try write(request, as: opening.id, table, at: index, &transaction) ?? refusal
     }
     if let refusal {
       try transaction.setSessionTable(table)

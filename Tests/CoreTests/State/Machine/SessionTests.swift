@@ -199,6 +199,24 @@ struct SessionTests {
     #expect(try state.open(Self.other) != nil)
   }
 
+  @Test(
+    "at the limit of sessions, an election still records its epoch",
+    arguments: [FeatureLevel.batches, .ledger])
+  func epochAtTheBound(level: FeatureLevel) throws {
+    var state = SessionState()
+    _ = try state.apply(.featureLevel(level))
+    state.store.sessions.table.records = Limits.sessionRecords
+    let command = Epoch.opening(EpochID(high: 5, low: 6), term: Term(2), after: Term(1))
+    _ = try state.apply(command)
+    guard case .openSession(let opening) = command else { preconditionFailure("an epoch opens a session") }
+    let keyspace = try #require(opening.writes?.keyspace)
+    // A member of the former release would not record it, and the roots would differ.
+    let isRecorded = state.store.writer(of: keyspace) != nil
+    let records = state.store.sessions.table.records
+    #expect(isRecorded == (level == .ledger))
+    #expect(records == Limits.sessionRecords)
+  }
+
   // MARK: Expiry
 
   @Test("a session not used for a lifetime is refused, and its record is removed after another one")
