@@ -51,6 +51,8 @@ package struct RepositoryManifest: Hashable, Sendable {
     /// `nil` unless the keyspace was versioned, and neither the backup's client nor its server was release 0.3.0.
     package var history: StoredHistory?
     package var hasUnfinishedPush: Bool
+    /// The mode of the pushed directory. A backup has those in `KeyspaceName.reserved` instead.
+    package var topMode: TopMode = .open
     /// The base first. The last layer that has a key decides it.
     package var layers: [Layer]
     /// The oldest first.
@@ -193,7 +195,8 @@ extension RepositoryManifest.Keyspace {
       }
     }
     let versions: [RepositoryManifest.Patch] = history?.asPatches(at: position.root, in: origin) ?? []
-    writer.list([lastVersion?.asPatch].compactMap(\.self) + versions + patches) { patch, writer in
+    let marks: [RepositoryManifest.Patch] = [lastVersion?.asPatch, topMode.asPatch].compactMap(\.self)
+    writer.list(marks + versions + patches) { patch, writer in
       writer.digest(patch.from)
       writer.digest(patch.to)
       writer.list(patch.parts) { $0.write(to: &$1) }
@@ -229,6 +232,8 @@ extension RepositoryManifest.Keyspace {
     }
     keyspace.lastVersion = keyspace.patches.first.flatMap(LastVersion.init)
     if keyspace.lastVersion != nil { keyspace.patches.removeFirst() }
+    keyspace.topMode = keyspace.patches.first.flatMap(TopMode.init) ?? .open
+    if keyspace.topMode != .open { keyspace.patches.removeFirst() }
     return keyspace
   }
 }
@@ -248,6 +253,26 @@ extension LastVersion {
     var reader = LittleEndianReader(patch.from.bytes.dropFirst(Self.magic.count))
     guard let number = reader.u64(), let time = reader.u64() else { return nil }
     self.init(number: number, time: time)
+    guard asPatch == patch else { return nil }
+  }
+}
+
+/// Machines of the former release refuse further fields and keyspaces, but ignore a patch that leads to no root. The first patch
+/// therefore holds a private directory's mode if it has no parts, and both of its roots are `"top mode" and 22 zeros | mode u16`.
+extension TopMode {
+  private static let magic: [UInt8] = Array("top mode".utf8) + [UInt8](repeating: 0, count: 22)
+
+  fileprivate var asPatch: RepositoryManifest.Patch? {
+    guard self != .open else { return nil }
+    let bytes: [UInt8] = Self.magic + [UInt8](littleEndian: bits)
+    let root: Digest = bytes.withUnsafeBytes { Digest(copying: $0.bytes) }
+    return RepositoryManifest.Patch(from: root, to: root, parts: [])
+  }
+
+  fileprivate init?(_ patch: RepositoryManifest.Patch) {
+    var reader = LittleEndianReader(patch.from.bytes.dropFirst(Self.magic.count))
+    guard let bits = reader.u16() else { return nil }
+    self.init(ofDirectory: bits)
     guard asPatch == patch else { return nil }
   }
 }

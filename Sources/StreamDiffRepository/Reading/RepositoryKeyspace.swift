@@ -68,7 +68,8 @@ final class RepositoryKeyspace: StoredKeyspace {
   }
 
   func topMode() async -> TopMode? {
-    await RepositoryRestoreSource(catalog, manifest).topMode(of: name, at: stable)
+    if manifest.origin == .push { return listed.topMode }
+    return await RepositoryRestoreSource(catalog, manifest).topMode(of: name, at: stable)
   }
 
   func patches(from root: Digest) -> [StoredPatch] {

@@ -178,7 +178,11 @@ package final class RepositoryPush: PushClient {
         try await SyncSession.copy(source, to: $0, options: session, pool: pool)
       }
       let finishes = intact?.hasUnfinishedPush == true && !source.pushState.isUnfinished
-      guard content.position != intact?.position || finishes else {
+      // Files that the push leaves in place stay as private as they were.
+      let former: TopMode = previous?.topMode ?? .open
+      let narrowed: TopMode = former.intersection(options.topMode ?? .open)
+      let narrows = narrowed != former && release == nil
+      guard content.position != intact?.position || finishes || narrows else {
         return (report, RepositoryManifest.Keyspace?.none)
       }
       try Self.check(report.outcome, content, against: source, options)
@@ -190,6 +194,7 @@ package final class RepositoryPush: PushClient {
           in: latest.catalog, uploader)
       }
       entry.hasUnfinishedPush = source.pushState.isUnfinished
+      entry.topMode = content.position.root == source.tree.root ? options.topMode ?? former : narrowed
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
     }
     if let entry {

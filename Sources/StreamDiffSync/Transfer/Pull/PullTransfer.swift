@@ -141,6 +141,7 @@ struct PullTransfer {
     let route = AsyncCondition(
       PullRoute(takesPatches: !tuning.refusesDeltas, isSingleRound: tuning.requestedSettings.isEmpty))
     while true {
+      created?.create()
       let sink: LocalSink
       do { sink = try await open(assuming: assumption, rules, client) } catch {
         isContended = ClientFailure(error).cause == .destinationLocked

@@ -95,4 +95,10 @@ extension OpenFile {
     }
     return nil
   }
+
+  /// The bits of `mode` that the file's ACL denies to some users. If that cannot be read, they are all but the owner's.
+  /// - Returns: `nil` if the file has no ACL.
+  func accessListBits(of mode: UInt16) -> UInt16? {
+    do { return try accessList(path: "").map { mode & ~$0.narrowing(mode) } } catch { return mode & 0o77 }
+  }
 }

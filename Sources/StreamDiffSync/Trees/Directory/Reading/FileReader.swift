@@ -140,8 +140,8 @@ struct FileReader: ~Copyable {
 
   /// See `DirectoryEntry.accessListBits`. A directory that cannot be opened has none: the walk has listed it as unread.
   func accessListBits(ofDirectory found: FoundEntry) -> UInt16? {
-    let list = try? tree.file(found.path).accessList(path: tree.display(found.path))
-    return list.map { found.mode & ~$0.narrowing(found.mode) }
+    guard let directory = try? tree.file(found.path) else { return nil }
+    return directory.accessListBits(of: found.mode)
   }
 
   /// Reads the target of the link at `path`.
