@@ -14,9 +14,15 @@ struct FormerGroup {
   /// The addresses at which clients are known to look for the group, beside those that it lists itself.
   private var tokenAddresses: [ServerAddress] = []
 
-  /// - Parameter setup: has its credentials in place.
-  init(of formerSetups: [ServerSetup], restoredAs setup: ServerSetup) throws {
+  /// - Parameters:
+  ///   - recorded: the group's addresses according to the backup. A new host may have no other source of them.
+  ///   - setup: has its credentials in place.
+  init(of formerSetups: [ServerSetup], at recorded: [ServerAddress] = [], restoredAs setup: ServerSetup)
+    throws
+  {
     self.setup = setup
+    contacts = recorded
+    tokenAddresses = recorded
     guard PathText.exists(setup.caKeyPath) else {
       files = TLSFiles(certificate: setup.certificatePath, key: setup.keyPath, ca: setup.caPath)
       for former in formerSetups { add(former.otherMembers, knownTo: former.address) }

@@ -67,6 +67,11 @@ struct MemberInvitation {
           "; if it has lost its data, run `streamdiff member remove \(node.rawValue)`, and this command again"
       )
     }
+    if let invited = TokenName(key: credentials.name.description) {
+      // Backups carry these addresses, so that `init --restore` on a new host finds a group that still serves.
+      let (key, value) = TokenAddresses.entry(for: invited, naming: others + ["\(address)"])
+      _ = try? await asOperator(at: known) { try await $0.put(key, value, in: .reserved) }
+    }
     if let setup {
       try noteMembership(of: setup, in: group + [PeerAddress(node: node, address: "\(address)")])
     }

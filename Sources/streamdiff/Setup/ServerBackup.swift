@@ -73,19 +73,33 @@ struct ServerBackup {
 
   /// The signed grants and revocations, not verified yet.
   func tokenRecords() async throws -> [[UInt8]] {
+    try await reservedEntries(withPrefix: TokenRecord.keyPrefix).map(\.value)
+  }
+
+  /// The addresses that the backed-up group had given to its clients and members. A single server usually has none.
+  func groupAddresses() async throws -> [ServerAddress] {
+    var named = TokenAddresses()
+    for (key, value) in try await reservedEntries(withPrefix: TokenAddresses.keyPrefix) {
+      named.insert(key: key, value: value)
+    }
+    return named.all.compactMap { ServerAddress($0) }
+  }
+
+  private func reservedEntries(withPrefix prefix: [UInt8]) async throws -> [(key: [UInt8], value: [UInt8])] {
     guard let keyspace = source.manifest.keyspaces.first(where: { $0.name == .reserved }) else { return [] }
-    var records: [[UInt8]] = []
+    var entries: [(key: [UInt8], value: [UInt8])] = []
     try await source.readBatches(of: keyspace, meter: ScanMeter()) { batch in
-      records += try await FileThreads.run { () throws -> [[UInt8]] in
-        var values: [[UInt8]] = []
+      entries += try await FileThreads.run { () throws -> [(key: [UInt8], value: [UInt8])] in
+        var found: [(key: [UInt8], value: [UInt8])] = []
         try batch { key, value, _ in
-          guard key.withUnsafeBufferPointer({ $0.starts(with: "token/".utf8) }) else { return }
-          values.append(value.withUnsafeBufferPointer { Array($0) })
+          guard key.withUnsafeBufferPointer({ $0.starts(with: prefix) }) else { return }
+          found.append(
+            (key.withUnsafeBufferPointer { Array($0) }, value.withUnsafeBufferPointer { Array($0) }))
         }
-        return values
+        return found
       }
     }
-    return records
+    return entries
   }
 
   func restore(into directory: String, showsProgress: Bool) async throws -> Restored {

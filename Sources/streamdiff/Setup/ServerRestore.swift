@@ -72,12 +72,13 @@ struct ServerRestore {
     try await checkHost()
     let backup = try await ServerBackup(argument, options: options)
     let records = try await backup.tokenRecords()
+    let addresses = try await backup.groupAddresses()
     let inventory = try SetupInventory(of: setup)
     let restored: ServerBackup.Restored
     do {
       try copy?.fill(installer)
       try checkCredentials()
-      try await FormerGroup(of: formerSetups, restoredAs: setup).check()
+      try await FormerGroup(of: formerSetups, at: addresses, restoredAs: setup).check()
       if !PathText.exists(setup.rolesPath) { try rebuildRoles(from: records) }
       if !PathText.exists(setup.path) { try setup.save() }
       try CredentialFile.createParents(of: setup.dataDirectory)

@@ -1,7 +1,7 @@
-/// The addresses in the tokens that `invite` has issued. They serve only a warning, so they are not signed.
+/// The addresses in the tokens that `invite` has issued. They only lead to a warning or a question, so they are not signed.
 ///
-/// `KeyspaceName.reserved` has the key `servers/NAME` for each token that names more than the first host. Its value is the
-/// addresses, separated by commas.
+/// `KeyspaceName.reserved` has the key `servers/NAME` for each token that names more than the first host, and for each
+/// invitation of a member. Its value is the addresses, separated by commas.
 package struct TokenAddresses: Sendable {
   package static let keyPrefix: [UInt8] = Array("servers/".utf8)
 
@@ -18,6 +18,9 @@ package struct TokenAddresses: Sendable {
     let servers = String(decoding: value, as: UTF8.self).lowercased().split(separator: ",")
     addresses[name] = Set(servers.map { String($0) })
   }
+
+  /// Every address, each once.
+  package var all: [String] { Set(addresses.values.joined()).sorted() }
 
   /// The valid tokens that name a member that leaves, and neither a member that remains nor an announced address.
   /// - Parameter now: seconds since 1970.
