@@ -142,7 +142,8 @@ final class FenceMonitor: Sendable {
       let connected = network.controlLinks.filter { now - $0.lastHeard < Self.recently }.map(\.key.node)
       let answer = fence.update { $0?.answer(to: caller, as: network.node, connected: connected, now: now) }
       guard let answer else { return call.fail(GRPCStatus(.unavailable, "this member has no group yet")) }
-      call.respond(SuccessionResponse(answer).encode())
+      let isMember = call.caller.rights.allows(Permission(.node))
+      call.respond(SuccessionResponse(isMember ? answer : answer.forFormerMember).encode())
     } catch {
       call.fail(GRPCStatus(error))
     }
@@ -219,7 +220,9 @@ extension MemberFence {
     var problem = "member \(node.rawValue) is fenced: group \(group) is superseded by \(successor.location)"
     if let replica {
       let epochs = replica.store.history.epochs
-      let count = succession.entries(onlyIn: group, last: replica.raft.lastIndex, epochs: epochs)
+      let raft = replica.raft
+      let term: Term? = raft.role == .leader ? raft.term : nil
+      let count = succession.entries(onlyIn: group, last: raft.lastIndex, epochs: epochs, leading: term)
       problem += ", which lacks \(count) of this member's log entries"
     }
     let rejoin =
@@ -235,11 +238,5 @@ extension MemberFence {
 }
 
 extension MemberFence.Straggler {
-  var alarm: Alarm {
-    Alarm(
-      .critical, "a member of the superseded group \(group) runs at \(address), and is not fenced",
-      remedy:
-        "Stop it, because clients may still use it. It fences itself only if it runs 0.10.0 or later, and can reach this group."
-    )
-  }
+  var alarm: Alarm { .unfenced(group.description, at: address) }
 }

@@ -43,7 +43,9 @@ extension PeerNetwork {
         throw GRPCStatus(
           .failedPrecondition, "\(address) is member \(hello.node.rawValue), not \(peer.node.rawValue)")
       }
-      try await exchange(on: stream, with: hello, key: client.serverCertificate?.keyID, after: own, lane)
+      let key = client.serverCertificate?.keyID
+      try await exchange(
+        on: stream, with: hello, key: key, barredBy: barRefusal(of: hello, presenting: key), after: own, lane)
     }
   }
 
@@ -68,8 +70,12 @@ extension PeerNetwork {
       guard let (hello, lane) = try await greeting(on: stream) else { return }
       handlers.willAnswer(hello)
       let own = handlers.ownHello()
-      try await stream.send(PeerMessage.hello(own, lane).encode())
-      do { try await exchange(on: stream, with: hello, key: stream.caller.key, after: own, lane) } catch {
+      let bar = barRefusal(of: hello, presenting: stream.caller.key)
+      let shown = bar == nil ? own : own.concealingGroup(from: hello)
+      try await stream.send(PeerMessage.hello(shown, lane).encode())
+      do {
+        try await exchange(on: stream, with: hello, key: stream.caller.key, barredBy: bar, after: own, lane)
+      } catch {
         note(error, for: PeerLink.Key(node: hello.node, lane: lane))
         throw error
       }
@@ -94,11 +100,11 @@ extension PeerNetwork {
 
   /// - Parameter own: what this replica has said.
   private func exchange(
-    on stream: some PeerStream, with hello: PeerHello, key: KeyID?, after own: PeerHello, _ lane: PeerLane
+    on stream: some PeerStream, with hello: PeerHello, key: KeyID?, barredBy bar: PeerRefusal?,
+    after own: PeerHello, _ lane: PeerLane
   ) async throws {
     let isMember: Bool
-    var stranger: PeerRefusal? = handlers.ownHello().refusal(ofForeign: hello)
-    if stranger == nil { stranger = barRefusal(of: hello, presenting: key) }
+    var stranger: PeerRefusal? = handlers.ownHello().refusal(ofForeign: hello) ?? bar
     if stranger == nil { stranger = try await releaseRefusal(of: hello) }
     do {
       if let stranger { throw stranger }

@@ -138,7 +138,11 @@ extension GroupSuccession.Record {
     forcing = forcing ?? other.forcing
     guard other.version > version || members.isEmpty else { return }
     version = other.version
-    members = other.members
+    // A former member gets the list without addresses, and still needs those that it knows.
+    let known = members
+    members = other.members.map { member in
+      member.address.isEmpty ? known.first { $0.mark == member.mark } ?? member : member
+    }
   }
 }
 

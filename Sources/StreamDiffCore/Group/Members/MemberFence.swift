@@ -16,6 +16,15 @@ package struct SuccessionAnswer: Hashable, Sendable {
 
   package var isFenced: Bool { succession.successor(of: group) != nil }
 
+  /// What the holder of a barred or revoked key hears. It gets addresses only after a failover, because it must then confirm
+  /// where the successor is, and send its clients there.
+  package var forFormerMember: SuccessionAnswer {
+    var answer = self
+    answer.connected = []
+    if !succession.hasForcing { answer.succession = succession.withoutAddresses }
+    return answer
+  }
+
   /// Whether a member of `asker` believes this answer.
   package func isCredible(at address: String, to asker: GroupID) -> Bool {
     group == asker || !succession.isMisplaced(group, at: address)
@@ -218,13 +227,26 @@ extension GroupSuccession {
       records: records.filter { $0.forcing?.survivor != directory.mark || $0.forcing?.former != group })
   }
 
-  /// Counts the log entries that a fenced member has, and its successor lacks.
+  /// Counts the log entries that a fenced member has, and its successor lacks. The entry of an election holds no data, and
+  /// does not count.
   /// - Parameters:
   ///   - last: the end of the member's log.
   ///   - epochs: those of the member's state.
-  package func entries(onlyIn group: GroupID, last: LogIndex, epochs: EpochHistory) -> UInt64 {
+  ///   - term: the term in which the member leads, if it does.
+  package func entries(onlyIn group: GroupID, last: LogIndex, epochs: EpochHistory, leading term: Term? = nil)
+    -> UInt64
+  {
     guard let own = self[group], let successor = successor(of: group) else { return 0 }
     let theirs = ancestry(of: successor)
+    var elections: [LogIndex] = epochs.epochs.map(\.start)
+    // A leader that is fenced at once has not applied the entry of its election.
+    if let term, let newest = epochs.epochs.last, newest.term < term, newest.start < last {
+      elections.append(last)
+    }
+    func writes(after start: LogIndex, through end: LogIndex) -> UInt64 {
+      guard start < end else { return 0 }
+      return (end - start) - UInt64(elections.count { $0 > start && $0 <= end })
+    }
     var end = last
     var count: UInt64 = 0
     for record in ancestry(of: own) {
@@ -233,13 +255,13 @@ extension GroupSuccession {
         // The survivor's last entries may never have been committed. A later leader has replaced them then.
         let replaced = epochs.epochs.first { $0.term > fork.last.term }?.start.rawValue ?? .max
         let shared = LogIndex(min(fork.last.index.rawValue, max(replaced, 1) - 1))
-        return count &+ (end - min(end, shared))
+        return count &+ writes(after: shared, through: end)
       }
       guard let forcing = record.forcing else { break }
       // The log stays where it is if the disk had no room to skip the gap.
       let start = end >= forcing.start ? forcing.start : min(end, forcing.last.index)
       // The numbers come from peers.
-      count &+= end - start
+      count &+= writes(after: start, through: end)
       end = forcing.last.index
     }
     return count

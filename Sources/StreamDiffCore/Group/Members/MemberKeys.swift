@@ -145,3 +145,20 @@ package struct KeyBars: Hashable, Sendable {
         + "this one with `streamdiff member add \(node)=\(group[hello.node]?.address ?? "HOST:PORT")`")
   }
 }
+
+extension PeerHello {
+  /// This hello for a caller whose key is barred. It names no other member, and still shows a removed one that it must stop.
+  package func concealingGroup(from caller: PeerHello) -> PeerHello {
+    // A listed caller would take a list without itself for its removal. One without a group would adopt a list that has it.
+    let isListed = caller.group != nil && group?[caller.directory] != nil
+    let named: [DirectoryID] = isListed ? [directory, caller.directory] : [directory]
+    let shown = group.map { group in
+      let members = group.members.filter { named.contains($0.directory) }
+      return GroupMembers(group: group.group, version: group.version, members: members)
+    }
+    // A listed caller checks `held` against this member's promises.
+    return PeerHello(
+      node: node, directory: directory, process: process, group: shown, peers: [],
+      held: isListed ? held : .none)
+  }
+}

@@ -104,4 +104,26 @@ struct MemberKeysTests {
     #expect(command.requiredLevel == .ledger)
     #expect(try Command(decoding: [2, 14, 4, 0, 0, 0, 0, 0, 32, 0, 0, 0] + bytes) == command)
   }
+
+  @Test("a barred key hears of no other member, and its holder draws the right conclusion")
+  func concealedHello() throws {
+    let former = Group.members(1, 2, 3, 4)
+    var own = Group.hello(1, group: Group.members(1, 2, 3, version: 1), held: Group.promise(3, 40))
+    own.heard = [HeardPromise(directory: Group.directory(2), process: 1, promise: own.held)]
+
+    let removed = Group.hello(4, group: former)
+    let shown = own.concealingGroup(from: removed)
+    #expect(shown.group == Group.members(1, version: 1))
+    #expect(shown.peers.isEmpty && shown.heard.isEmpty && shown.held == .none)
+    #expect(PeerRoster(removed).removal(knownBy: shown)?.code == .removed)
+
+    let listed = Group.hello(3, group: former)
+    #expect(own.concealingGroup(from: listed).group == Group.members(1, 3, version: 1))
+    #expect(PeerRoster(listed).removal(knownBy: own.concealingGroup(from: listed)) == nil)
+
+    let newcomer = Group.hello(3, peers: [])
+    var formation = GroupFormation(newcomer)
+    var random = SplitMix64(seed: 1)
+    #expect(try formation.receive(own.concealingGroup(from: newcomer), using: &random) == .wait)
+  }
 }

@@ -199,4 +199,41 @@ struct SuccessionOrderTests {
     }
     #expect(memory.records.count == GroupSuccession.capacity)
   }
+
+  @Test("the entries of a fenced member's own elections do not count as lost")
+  func elections() throws {
+    var writers: [KeyspaceName: KeyspaceWriter] = [:]
+    for (term, start): (UInt64, UInt64) in [(2, 5), (3, 11)] {
+      let command = Epoch.opening(EpochID(high: 1, low: term), term: Term(term), after: Term(term - 1))
+      guard case .openSession(let opening) = command, let request = opening.writes else { continue }
+      writers[request.keyspace] = KeyspaceWriter(
+        session: opening.id, fence: LogIndex(start), name: request.writer)
+    }
+    let known = try Self.force(3).succession
+    func lost(through last: UInt64, leading term: Term? = nil) -> UInt64 {
+      known.entries(
+        onlyIn: Self.east.group, last: LogIndex(last), epochs: EpochHistory(writers), leading: term)
+    }
+    #expect(lost(through: 11) == 0)
+    #expect(lost(through: 12, leading: Term(3)) == 1)
+    #expect(lost(through: 12, leading: Term(4)) == 0)
+  }
+
+  @Test("a barred key learns of its removal without any address, and of a successor with one")
+  func formerMember() throws {
+    var removal = Self.answer(Self.standing(of: Self.reduced), from: 1)
+    removal.connected = [NodeID(2)]
+    let shown = removal.forFormerMember
+    let addresses: [String] = shown.succession.records.flatMap(\.members).map(\.address)
+    #expect(shown.connected.isEmpty && addresses == ["", ""])
+    var removed = Self.fence(3)
+    removed.hear(shown, at: "node-1:1", asked: .zero, now: .zero)
+    #expect(removed.isRemoved)
+    #expect(removed.succession[Self.east.group]?.members.map(\.address) == ["node-1:1", "node-2:1"])
+
+    var east = Self.fence(1)
+    east.hear(
+      Self.answer(try Self.force(3), from: 3).forFormerMember, at: "node-3:1", asked: .zero, now: .zero)
+    #expect(east.successor?.members.map(\.address) == ["node-3:1"])
+  }
 }
