@@ -13,6 +13,8 @@ jobs:
     # The checks install the packages in chroots and virtual machines.
     container: {image: "swift:6.3.1-bookworm", options: --privileged --init}
     env:
+      # A fixed snapshot keeps a change in sid from blocking a release. Choose one in which sid has the same working
+      # Swift for both architectures, and which still has Debian 11 to 13.
       # On this day, sid had Swift 6.2.3 for both architectures, and Debian 11 had not moved to the archive.
       DEBIAN_MIRROR: http://snapshot.debian.org/archive/debian/20261030T120000Z
     steps:

@@ -2,6 +2,9 @@
 
 Swift imports only modules of its own version. Debian's sid has one version for both architectures, so the compiler and
 the static runtime come from there. The C libraries are those of Debian 12, with one exception.
+
+If sid has no Swift that works, set DEBIAN_MIRROR to a state of snapshot.debian.org that has 6.2.3, and delete the
+cached toolchain. The source must therefore build with Swift 6.2 too, which only this build checks.
 """
 
 import shutil
@@ -21,6 +24,7 @@ LIBRARIES = (
     "libzstd-dev",
 )
 # Debian 12's ISA-L for arm64 has text relocations. That of Debian 13 has none, and runs on Debian 12.
+# The server's unit forbids them (MemoryDenyWriteExecute), so a build on an arm64 host needs these packages too.
 NEWER_LIBRARIES = ("libisal2", "libisal-dev")
 REQUIRED_SPACE = 8 * 10**9
 

@@ -1,6 +1,10 @@
 """Lays out the program of the tarball and the wheel, which uses none of the host's libraries.
 
 bin/streamdiff is the launcher. lib/streamdiff holds the program, the loader and all libraries.
+
+The program uses the host's CA certificates, but ignores openssl.cnf, nsswitch.conf and preloaded libraries. Hooks run
+with the host's libraries. In a chroot, hooks need /bin/sh, /usr/bin/env and /dev/null, and upgrades need /dev/null.
+Repositories need /var/tmp or TMPDIR, and --archive and inotify need /proc.
 """
 
 import shutil

@@ -152,9 +152,6 @@ struct TreeDiff: Sendable {
 
 /// The sender's descent through two Merkle trees: a stack of differing ranges, of which the lowest is resolved first.
 /// One request expands a group of ranges; the others wait, so that memory stays bounded.
-///
-/// One round trip descends at least six levels, and further while that yields at most 64 subtrees. It thus covers 63
-/// levels of a path that a writer has made deep on purpose.
 struct TreeDescent: Sendable {
   enum Next {
     /// Send this request to the receiver, and pass its response to `receive`.
