@@ -5,6 +5,8 @@
 ///
 /// With `--single-writer`, swaps are unconditional. A writer still compares the head just before its swap, which
 /// catches most overlaps, but not all.
+///
+/// rclone 1.73 and Garage 2.2 ignore the conditions, and so need `--single-writer`.
 struct ConditionProbe {
   static let falseMatch = PutCondition.matching(EntityTag("\"\(String(repeating: "0", count: 32))\""))
   private static let content = Array("StreamDiff tests conditional writes with this object.\n".utf8)

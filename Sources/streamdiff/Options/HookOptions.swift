@@ -3,6 +3,9 @@ import StreamDiffCore
 import StreamDiffService
 
 /// The shell commands that `serve` runs as its hooks.
+///
+/// A hook's `STREAMDIFF_SERVER` is the `--listen` address, or loopback if the server listens on all interfaces. If the
+/// server's certificate does not cover that, it is an address that the certificate does cover.
 struct HookOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp("Run once the server is stable. A failure aborts the start.", valueName: "command"))

@@ -8,6 +8,10 @@ import StreamDiffTransport
 /// member unless that is to stay a learner.
 ///
 /// Each step can be repeated, so a second run continues an interrupted one.
+///
+/// The line holds the member's own certificate and key, so it stays valid until it is revoked. `invite` adds the member
+/// with an operator's certificate that exists only in its memory. It waits up to an hour for each of the member's
+/// start, addition and promotion.
 struct MemberInvitation {
   /// The limit for the new member's start, and again for its addition and for its promotion.
   private static let timeout = Duration.seconds(3600)

@@ -4,6 +4,8 @@
 /// supersedes all others. Groups of different families, such as a restore or a drill, never supersede each other.
 ///
 /// Knowledge only grows, and `merge` gives the same result in any order. So all who have heard the same agree on one group.
+///
+/// A member saves its knowledge in the file `succession`. The log has none of it, so it needs no feature level.
 package struct GroupSuccession: Hashable, Sendable {
   /// Stands for a member's directory. A collision can only make a removed member seem listed.
   package typealias Mark = UInt32

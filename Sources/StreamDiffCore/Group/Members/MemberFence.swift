@@ -35,6 +35,10 @@ package struct SuccessionAnswer: Hashable, Sendable {
 ///
 /// A member believes only the answers at addresses that its family has listed, never a caller. A copy in a drill has the same
 /// directory and key as its original, but nobody calls it.
+///
+/// A fenced member gives up its leadership and its connections, so the other members ask it, and are fenced too. It
+/// ends its open calls, but still answers health checks and `status`. It serves again only if the successor turns out
+/// to come from a removed member. Only clients wait for the check at a start; Raft does not.
 package struct MemberFence: Sendable {
   /// A member of a superseded group that has not heard of that.
   package struct Straggler: Hashable, Sendable {

@@ -1,4 +1,9 @@
 /// Decides whether a mirror would erase writes of its target that the source does not have.
+///
+/// Different roots alone cannot show which side is ahead. A first copy loses nothing if both keyspaces are equal, or if
+/// the target's is missing or was never filled. Otherwise the target's history must show that the source has all of its
+/// writes. It cannot after writes since a detach, or if the source is another group, was restored or replaced by an
+/// older copy, or has created the keyspace anew.
 package struct MirrorTargetState: Sendable {
   /// The loss of a target that has nothing to do with the source.
   package static let otherContent: String =

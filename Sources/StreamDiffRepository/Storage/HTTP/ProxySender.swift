@@ -15,6 +15,9 @@ struct ProxySender: HTTPSender {
 }
 
 /// Decides which proxy serves a URL. It selects the variables as libcurl does, and parses them as the client of a server does.
+///
+/// It takes `https_proxy` or `http_proxy` by the scheme of each request, and otherwise `all_proxy`. Unlike the client
+/// of a server, it tries no direct connection first, and also accepts HTTPS and SOCKS proxies.
 package struct ProxyRoutes: Sendable {
   private let http: String?
   private let https: String?

@@ -2,6 +2,8 @@ import StreamDiffCore
 import Synchronization
 
 /// Keeps a repository under a prefix of an S3 bucket.
+///
+/// A bucket with Object Lock keeps what a prune deletes, and so needs a lifecycle rule that expires noncurrent objects.
 final class S3Store: ObjectStore {
   /// How the server wants a tag in `If-Match`. Ceph RGW and DigitalOcean Spaces send quotes, but match only without them.
   private enum TagForm: CaseIterable {

@@ -6,6 +6,9 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// The paths of calls for a keyspace that a store owns, or whose owner is changing.
+///
+/// After a migration into a store has finished, calls get FAILED_PRECONDITION with the trailer `streamdiff-moved:
+/// STORE`, although `pull` still reads the last copy.
 extension KeyValueService {
   /// Checks an admitted linearizable Get against its keyspace's migration, and forwards it if the store is its source.
   /// - Returns: `false` if the caller is to read the group's state.
