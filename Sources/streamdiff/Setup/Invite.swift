@@ -186,8 +186,18 @@ struct Invite: AsyncParsableCommand {
       let state = rights.isLockedOut ? "revoked" : "\(rights)"
       Output.print(revoke != nil ? "revoked \(name)" : "all members agree on \(name): \(state)")
     }
+    if revoke != nil, names.count == 1, names[0].isPattern { try warnIfUnrecorded(names[0], by: issuer) }
     let name = names.count == 1 ? "\(names[0])" : text
     try finish(name, [("name", .string(name)), ("revoked", .bool(isRevoked))], gaps, survey, replication)
+  }
+
+  /// A member that nobody has invited has its key from elsewhere, and the pattern does not cover that.
+  private func warnIfUnrecorded(_ pattern: TokenName, by issuer: TokenIssuer) throws {
+    let records = try issuer.ledger().records
+    guard !records.contains(where: { $0.rule.isListing && $0.rule.name.node == pattern.node }) else { return }
+    Output.complain(
+      "warning: no key of \(pattern.label) is on record, and only keys from `invite --member` are revoked: to lock out a "
+        + "certificate from `streamdiff certs` or another CA, deny its name in each member's roles.conf")
   }
 
   private func finish(
