@@ -3,6 +3,7 @@
 A scrape would miss those that need a feature or a fault to appear. A declaration that cannot be read is an error.
 """
 
+import functools
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -112,6 +113,7 @@ PHRASES = {
 }
 
 
+@functools.cache
 def swift_sources() -> dict[str, str]:
     """Each file's text, by its path under Sources."""
     paths = sorted((ROOT / "Sources").rglob("*.swift"))

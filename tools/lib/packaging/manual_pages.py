@@ -13,8 +13,6 @@ PROTOCOL_FILES = ("streamdiff/**/*.proto", "*.md", "examples/*.py", "test-vector
 DOCUMENTS = Path("/usr/share/doc/streamdiff")
 INSTALLED_PROTOS = Path("../../streamdiff/protos")
 RELATIVE_LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
-# Releases up to 0.8.0 installed the manual's index under this name.
-FORMER_INDEX = {Path("manual/CommandLine.md"): b"The manual starts at [its index](README.md).\n"}
 
 
 def manual_pages() -> dict[Path, bytes]:
@@ -23,7 +21,7 @@ def manual_pages() -> dict[Path, bytes]:
     installed |= {path: Path("design", path.name) for path in sorted(DESIGN.iterdir())}
     for pattern in PROTOCOL_FILES:
         installed |= {path: INSTALLED_PROTOS / path.relative_to(PROTOS) for path in sorted(PROTOS.glob(pattern))}
-    return {installed[path]: _content(path, installed) for path in installed} | FORMER_INDEX
+    return {installed[path]: _content(path, installed) for path in installed}
 
 
 def section(page: str, heading: str) -> str:

@@ -12,11 +12,10 @@ import sys
 import tarfile
 from pathlib import Path
 
-import pytest
-
 import former_release
 import output_scenarios
 import public_interface
+import pytest
 import recorded_channel
 import recorded_failures
 import recorded_first_copy
@@ -41,10 +40,12 @@ from altered_state import Alteration
 from atomic_pushes import data_format
 from file_trees import extract_tar
 from former_release import FIXTURES, NEWEST_FORMAT, entries, same_tree, tree, write_lines
+from manual_pages import MANUAL
 from migration_load import keyspace_entries
 from migration_workload import CUTOVER, migrate, status_when
 from mirrors import mirror_command
 from recordings import ETCD_PORT, PORTS, recorded_ports, unpack
+from reference_tables import undescribed
 from replica_group import Group
 from retries import eventually
 from stores import Etcd
@@ -152,6 +153,10 @@ def test_the_changelog_names_removed_commands_and_protos(tmp_path):
 
 def test_the_changelog_names_removed_json_fields_and_metrics(tmp_path):
     check_removals(tmp_path, "json-fields.txt", "metrics.txt")
+
+
+def test_the_reference_describes_every_printed_json_field():
+    assert undescribed((MANUAL / "Reference.md").read_text(), outputs().json) == []
 
 
 def test_released_push_is_accepted(tmp_path):

@@ -14,10 +14,9 @@ import sys
 from pathlib import Path
 
 import pytest
-
 from generated_weights import fine_tuned, numbers
 from local_files import write_tree
-from manual_pages import MANUAL, section
+from manual_pages import MANUAL
 from page_examples import Step, matches, steps_of
 from streamdiff_tools import BINARY, ROOT
 
@@ -69,7 +68,7 @@ def run_steps(steps, work):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.quick] if name == "ShipToFleet.md" else []) for name in GUIDES]
+    "name", [pytest.param(name, marks=[pytest.mark.quick] if name == "ReleaseSafely.md" else []) for name in GUIDES]
 )
 def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
     steps = [step for step in steps_of(PAGES[name]) if step.runs_with_page]
@@ -82,12 +81,6 @@ def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
         if step.shown is not None and not matches(step.shown, printed)
     ]
     assert not differences, "\n".join(differences)
-
-
-def test_the_systemd_check_names_every_production_step() -> None:
-    check = (ROOT / "tools/packaging/check-systemd").read_text()
-    production = section(PAGES["ShipToFleet.md"], "With a group and a load balancer")
-    assert set(re.findall(r'\bstep "([A-Z].*?)"', check)) == set(re.findall(r"\n### (.*)", production))
 
 
 @pytest.mark.parametrize("name", PAGES)

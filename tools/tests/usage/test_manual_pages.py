@@ -5,7 +5,6 @@ import re
 from pathlib import Path
 
 import pytest
-
 from local_files import write_tree
 from manual_pages import DESIGN, MANUAL, manual_pages
 from streamdiff_tools import ROOT
@@ -82,15 +81,17 @@ def test_every_link_leads_to_an_installed_file_and_a_heading(installed, tmp_path
     assert dead_links(tmp_path) == []
 
     (tmp_path / "doc/streamdiff/manual/status-page.png").unlink()
-    (tmp_path / "doc/streamdiff/design/Repair.md").write_text("")
+    (tmp_path / "doc/streamdiff/manual/Reference.md").write_text("")
+    (tmp_path / "doc/streamdiff/design/Trust.md").unlink()
     assert {
-        "doc/streamdiff/manual/Monitoring.md: doc/streamdiff/manual/status-page.png",
-        "doc/streamdiff/manual/Troubleshooting.md: doc/streamdiff/design/Repair.md#finding-damage",
+        "doc/streamdiff/manual/Monitor.md: doc/streamdiff/manual/status-page.png",
+        "doc/streamdiff/manual/Commands.md: doc/streamdiff/manual/Reference.md#exit-codes",
+        "doc/streamdiff/design/Architecture.md: doc/streamdiff/design/Trust.md",
     } <= set(dead_links(tmp_path))
 
 
 def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
-    assert {ROOT / "README.md", ROOT / ".github/CONTRIBUTING.md", DESIGN / "README.md"} <= set(pages_under(ROOT))
+    assert {ROOT / "README.md", ROOT / ".github/CONTRIBUTING.md", DESIGN / "Architecture.md"} <= set(pages_under(ROOT))
     assert dead_links(ROOT) == []
 
 
@@ -114,13 +115,13 @@ def test_a_dead_link_is_found(tmp_path, link, dead):
     assert dead_links(tmp_path) == [f"Page.md: {dead}"]
 
 
-def test_the_packages_install_every_page_and_keep_the_former_index(installed):
-    expected = {Path("manual", page.name) for page in MANUAL.glob("*.*")} | {Path("manual/CommandLine.md")}
+def test_the_packages_install_every_page(installed):
+    expected = {Path("manual", page.name) for page in MANUAL.glob("*.*")}
     expected |= {Path("design", page.relative_to(DESIGN)) for page in DESIGN.rglob("*.*")}
     assert {path for path in installed if path.parts[0] in ("manual", "design")} == expected
 
 
-@pytest.mark.parametrize("index", [MANUAL / "README.md", DESIGN / "README.md"], ids=["manual", "design"])
+@pytest.mark.parametrize("index", [MANUAL / "README.md", DESIGN / "Architecture.md"], ids=["manual", "design"])
 def test_the_index_links_every_page(index):
     linked = {target for target, _ in links(index, index.read_bytes())}
     assert sorted(page.name for page in set(index.parent.glob("*.md")) - linked - {index}) == []
@@ -139,8 +140,19 @@ def test_every_page_that_a_message_or_a_package_names_exists(installed, quoting)
     assert not broken, "\n".join(broken)
 
 
-def test_every_section_that_a_message_or_a_package_quotes_exists(installed, quoting):
+def unknown_sections(installed, quoting):
     known = {heading for path, content in installed.items() if path.suffix == ".md" for heading in headings(content)}
     quoted = {(path, "".join(found)) for path, text in quoting.items() for found in QUOTED_HEADING.findall(text)}
-    assert quoted
-    assert sorted(f"{path}: {heading}" for path, heading in quoted if heading not in known) == []
+    return sorted(f"{path}: {heading}" for path, heading in quoted if heading not in known)
+
+
+def test_every_section_that_a_message_or_a_package_quotes_exists(installed, quoting):
+    assert unknown_sections(installed, quoting) == []
+
+
+def test_a_renamed_section_that_an_alarm_quotes_is_found(installed, quoting):
+    renamed = {
+        path: content.replace(b"# Recovering from a lost quorum", b"# Other") for path, content in installed.items()
+    }
+    alarm = "Sources/StreamDiffCore/Base/Metrics/Alarm.swift"
+    assert f"{alarm}: Recovering from a lost quorum" in unknown_sections(renamed, quoting)

@@ -6,14 +6,20 @@ import shutil
 import subprocess
 
 import pytest
-
 from command_tree import command_flags
 from commands_page import commands_page
 from declared_metrics import COMPOSED, Alarm, Metric, alarms_in, metrics_in, swift_sources
+from initialized_server import InitializedServer, command
+from local_files import write_tree
 from markdown_text import escaped, paragraph, table
 from metrics_page import metrics_page
 from reference_pages import MANUAL
+from reference_tables import differences, undescribed
+from removals import announced
 from streamdiff_tools import BINARY, ROOT, run
+from versions import FORMER_COMMIT, FORMER_RELEASE
+
+REFERENCE = (MANUAL / "Reference.md").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -31,8 +37,10 @@ def test_each_command_has_the_flags_of_its_full_help():
     sections = {heading.lower().replace(" ", "-"): text for heading, text in zip(parts[1::2], parts[2::2], strict=True)}
     for path in command_flags().keys() - {(), ("help",)}:
         text = sections["-".join(path)]
-        text += "".join(sections[anchor] for anchor in re.findall(r"\(#([\w-]+-options)\)", text))
-        listed = " ".join(re.findall(r"(?m)^\| (`-.*?) \| ", text))
+        text += "".join(sections[anchor] for anchor in re.findall(r"\(#(?!common)([\w-]+-options)\)", text))
+        common = flags_in("".join(re.findall(r"\(#common-options\)\s\(([^)]*)\)", text)))
+        assert common <= flags_in(sections["common-options"])
+        listed = " ".join([*re.findall(r"(?m)^\| (`-.*?) \| ", text), *common])
         helped = " ".join(re.findall(r"(?m)^  (?:-\w, )?(--\S+(?: --\S+)?)", run(*path, "--help-hidden").stdout))
         # `pull` knows --trace only in order to refuse it with advice.
         omitted = {"--help", "--version"} | ({"--trace"} if path == ("pull",) else set())
@@ -83,6 +91,65 @@ def test_an_unreadable_declaration_is_an_error(source):
         [*metrics_in(source), *alarms_in(source)]
 
 
+def test_the_reference_has_the_names_in_the_sources_and_no_others():
+    assert differences(REFERENCE, swift_sources()) == []
+
+
+@pytest.mark.parametrize(
+    ("source", "fault"),
+    [
+        ('JSON.object([("novelty", .bool(true))])', "JSON field novelty"),
+        ('StatusRow(.ok, ["novelty": .flag(true)])', "JSON field novelty"),
+        ('getenv("NOVELTY")', "variable NOVELTY"),
+        ("static let novel = ExitCode(6)", "exit code 6"),
+    ],
+)
+def test_a_name_that_the_reference_lacks_is_found(source, fault):
+    sources = swift_sources() | {"streamdiff/New.swift": source}
+    assert differences(REFERENCE, sources) == [f"Reference.md lacks the {fault}"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "other"),
+    [
+        ("role", "`writer`", "`author`"),
+        ("event", "`removal`", "`novelty`"),
+        ("variable", "`TMPDIR`", "`NOVELTY`"),
+        ("exit code", "64", "65"),
+        ("JSON field", "`undo_version`", "`novelty`"),
+    ],
+)
+def test_a_wrong_name_in_the_reference_is_found(kind, name, other):
+    assert differences(REFERENCE.replace(f"\n| {name} |", f"\n| {other} |"), swift_sources()) == [
+        f"Reference.md lacks the {kind} {name.strip('`')}",
+        f"Reference.md has the {kind} {other.strip('`')}, which the sources lack",
+    ]
+
+
+def test_the_reference_describes_the_json_of_the_former_release():
+    """test_compatibility.py does the same for what this build prints."""
+    recorded = (ROOT / "Tests/Fixtures" / FORMER_COMMIT / "json-fields.txt").read_text().splitlines()
+    removed = announced((ROOT / "CHANGELOG.md").read_text(), FORMER_RELEASE)
+    kept = [line for line in recorded if not line.startswith(tuple(name for name in removed if " $" in name))]
+    planted = ["new $.index", "put $.undo_version"]
+    assert undescribed(REFERENCE, kept + planted) == planted
+
+
+def test_each_token_may_do_what_the_reference_says(tmp_path, monkeypatch):
+    rows = re.findall(r"(?m)^\| `streamdiff (.*)` \| (yes|no) \| (yes|no) \|$", REFERENCE)
+    assert len(rows) > 10
+    monkeypatch.chdir(tmp_path)
+    with InitializedServer(tmp_path) as host:
+        for target in ("site", "site:preview", "blog"):
+            host.operate("publish", write_tree(tmp_path / "first", {"page": b"one"}), target)
+        write_tree(tmp_path / "public", {"page": b"two"})
+        tokens = [host.invite("site")["token"], host.invite("site", "--publish")["token"]]
+        for line, *answers in rows:
+            for token, answer in zip(tokens, answers, strict=True):
+                done = command(*line.split(), code=0 if answer == "yes" else 5, STREAMDIFF_TOKEN=token)
+                assert ("permission denied" in done.stderr) == (answer == "no"), line
+
+
 def test_terminal_text_stays_literal():
     assert (
         escaped("--p99-max, `a * --b`, *.log or <x> at s3://b.")
@@ -94,9 +161,8 @@ def test_terminal_text_stays_literal():
 
 def test_a_stale_page_fails_until_it_is_generated_again(tmp_path):
     shutil.copytree(ROOT / "tools/lib/checks", tmp_path / "tools/lib/checks")
-    shutil.copytree(ROOT / "Sources/StreamDiffCore/Base/Metrics", tmp_path / "Sources/StreamDiffCore/Base/Metrics")
+    shutil.copytree(ROOT / "Sources", tmp_path / "Sources", ignore=shutil.ignore_patterns("C[A-Z]*", "*.png"))
     manual = tmp_path / MANUAL.relative_to(ROOT)
-    manual.mkdir(parents=True)
 
     def tool(name, *arguments, **variables):
         command = [shutil.copy(ROOT / "tools" / name, tmp_path / "tools"), *arguments]
