@@ -117,6 +117,9 @@ struct HeadTests {
     for trust in [paths[1], signing.verifyingKey.description] {
       #expect(try RepositoryKeys(signKeyFile: paths[0], trust: trust, encryptKeyFile: paths[2]) == expected)
     }
+    let pem = String(decoding: signing.verifyingKey.pem, as: UTF8.self)
+    let indented = "  " + pem.replacingOccurrences(of: "\n", with: "\n  ")
+    #expect(try TrustedKeys.parse(Array(indented.utf8)) == [signing.verifyingKey])
     let swapped = #expect(throws: RepositoryError.self) { try TrustedKeys.read(paths[0]) }
     #expect(swapped?.detail.hasSuffix("it is a private key, for --sign-key") == true)
     let secret = String(decoding: encryption.fileText.dropLast(), as: UTF8.self)

@@ -6,7 +6,7 @@ import StreamDiffService
 struct TagConditionOption: ParsableArguments {
   @Option(
     help: ArgumentHelp(
-      "Move the tag only if it names this version, or does not exist. Exits with 5 otherwise.",
+      "Move the channel only if it names this version, or does not exist. Exits with 5 otherwise.",
       valueName: "v11|none"))
   var ifVersion: String?
 

@@ -41,7 +41,8 @@ def _faults(mention: str, is_prose: bool) -> Iterator[str]:
         return
 
     options = {flag: argument for argument in command.arguments for flag in argument.flags}
-    operands, given = [], set()
+    operands: list[str] = []
+    given: set[str] = set()
     while words:
         word = words.pop(0)
         flag, equals, value = word.partition("=")

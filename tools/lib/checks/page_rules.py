@@ -3,13 +3,13 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from swift_calls import INTERPOLATION
+from swift_calls import INTERPOLATION, strings
 
 GENERATED = {"Commands.md", "Metrics.md", "Reference.md"}
 MAXIMUM_WORDS = 50_000
 MAXIMUM_README_LINES = 100
-# Messages of other programs that a page may quote.
-FOREIGN_MESSAGES = ["No space left on device", "Too many open files"]
+# Texts of other programs that a page may quote.
+FOREIGN_MESSAGES = ["Prevent outdated deployment jobs"]
 # Words of a quoted message that stand for a variable part: numbers, paths, placeholders and the names in the examples.
 VARIABLE = re.compile(r"…|\S*[\d/]\S*|\b(?:[A-Z]+|site|stable|canary)\b")
 
@@ -45,7 +45,7 @@ def old_releases(text: str, former: str) -> Iterator[str]:
 def message_texts(source: str) -> str:
     """Swift with its continued literals joined, in the form that `unknown_messages` searches."""
     joined = re.sub(r'"\s+\+ "|\\\n *', "", source)
-    return _plain(joined + "\n" + INTERPOLATION.sub("…", joined))
+    return _plain("\n".join([joined, _choosing(0, joined), _choosing(-1, joined)]))
 
 
 def unknown_messages(page: str, texts: str) -> Iterator[str]:
@@ -56,6 +56,11 @@ def unknown_messages(page: str, texts: str) -> Iterator[str]:
         parts = [_plain(part).strip(" .,:;()") for part in VARIABLE.split(quoted)]
         if len(quoted.split()) >= 3 and any(part not in known for part in parts):
             yield " ".join(quoted.split())
+
+
+def _choosing(position: int, source: str) -> str:
+    """Replaces each interpolation by one of the literals in it, if it has any."""
+    return INTERPOLATION.sub(lambda found: (strings(found[0][2:-1]) or ["…"])[position], source)
 
 
 def _plain(text: str) -> str:
