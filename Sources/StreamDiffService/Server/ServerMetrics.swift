@@ -5,7 +5,6 @@ import StreamDiffReplica
 import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
-import SwiftOverlayShims  // a debug build may take it for the origin of timespec
 
 /// The metrics of everything that lives as long as the server. A repair resets none of them.
 struct ServerMetrics: Sendable {
@@ -41,11 +40,9 @@ struct ServerMetrics: Sendable {
   private func addProcess(to report: inout StatusReport) {
     report.add(.gauge("build_info", "Always 1; the label names the release."), 1, ["version": version])
     report.add(.gauge("start_time_seconds", "Unix time at which the server started."), startTime)
-    var used = timespec()
-    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used)
     report.add(
       .counter("cpu_seconds", "Processor time of the process."),
-      Double(used.tv_sec) + Double(used.tv_nsec) / 1e9)
+      Duration(onClock: CLOCK_PROCESS_CPUTIME_ID).seconds)
     report.add(.gauge("heap_bytes_in_use", "Allocated memory."), Allocator.bytesInUse)
     report.add(
       .gauge("codec_bytes_in_use", "Memory of active compression contexts."), CodecPool.node.use.bytes)

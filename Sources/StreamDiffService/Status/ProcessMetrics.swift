@@ -1,14 +1,14 @@
 import CLinux
 import Glibc
 import StreamDiffCore
-import SwiftOverlayShims  // a debug build may take it for the origin of timespec
+import StreamDiffSync
 
 /// The `process_` metrics that Prometheus client libraries export, under their standard names. A figure that `/proc` does
 /// not provide is left out.
 enum ProcessMetrics {
   /// Computed once, so that it does not jitter. It avoids `/proc/stat`, which `ProcSubset=pid` hides.
   private static let startTime: Double? = readStatistics()[.startTicks].map { ticks in
-    let start = seconds(on: CLOCK_REALTIME) - seconds(on: CLOCK_BOOTTIME)
+    let start = (Duration(onClock: CLOCK_REALTIME) - Duration(onClock: CLOCK_BOOTTIME)).seconds
     return start + Double(ticks) / Double(sysconf(Int32(_SC_CLK_TCK)))
   }
 
@@ -20,7 +20,7 @@ enum ProcessMetrics {
     let pageBytes = UInt64(sysconf(Int32(_SC_PAGESIZE)))
     report.add(
       .counter("process_cpu_seconds", "User and system CPU time of the process."),
-      seconds(on: CLOCK_PROCESS_CPUTIME_ID))
+      Duration(onClock: CLOCK_PROCESS_CPUTIME_ID).seconds)
     add(
       .gauge("process_resident_memory_bytes", "Resident memory size."),
       statistics[.residentPages].map { $0 * pageBytes })
@@ -49,11 +49,5 @@ enum ProcessMetrics {
   private static func limit(of resource: __rlimit_resource) -> UInt64? {
     var limits = rlimit()
     return getrlimit(__rlimit_resource_t(resource.rawValue), &limits) == 0 ? UInt64(limits.rlim_cur) : nil
-  }
-
-  private static func seconds(on clock: clockid_t) -> Double {
-    var time = timespec()
-    clock_gettime(clock, &time)
-    return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
   }
 }

@@ -1,7 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
-import SwiftOverlayShims  // a debug build may take it for the origin of timespec
+import StreamDiffSync
 
 /// Tells one thread whether the rest of its process is idle.
 final class SpareTime {
@@ -25,13 +25,7 @@ final class SpareTime {
   }
 
   /// The processor time of the calling thread.
-  static var threadTime: Duration { time(on: CLOCK_THREAD_CPUTIME_ID) }
+  static var threadTime: Duration { Duration(onClock: CLOCK_THREAD_CPUTIME_ID) }
 
-  private static var othersTime: Duration { time(on: CLOCK_PROCESS_CPUTIME_ID) - threadTime }
-
-  private static func time(on clock: clockid_t) -> Duration {
-    var time = timespec()
-    clock_gettime(clock, &time)
-    return .seconds(time.tv_sec) + .nanoseconds(time.tv_nsec)
-  }
+  private static var othersTime: Duration { Duration(onClock: CLOCK_PROCESS_CPUTIME_ID) - threadTime }
 }
