@@ -11,13 +11,14 @@ import Testing
   func fairness(isShort: Bool) async throws {
     let pool = ReadPool(threads: 1, queued: 1)
     defer { pool.stop() }
-    let (started, served) = (Flag(), Flag())
+    let served = Flag()
+    let (starts, start) = AsyncStream.makeStream(of: Void.self)
     let busy = Task(executorPreference: pool) {
       while !served.isSet.load(ordering: .relaxed) {
-        try await pool.run { started.isSet.store(true, ordering: .relaxed) }
+        try await pool.run { start.finish() }
       }
     }
-    while !started.isSet.load(ordering: .relaxed) { try await Task.sleep(for: .milliseconds(1)) }
+    for await _ in starts {}
     let job: ReadPool.Job = { served.isSet.store(true, ordering: .relaxed) }
     if isShort { #expect(pool.submit(job)) } else { try await pool.run(job) }
     try await busy.value
