@@ -61,6 +61,9 @@ extension StreamDiffClient {
         var pace = WatchPace(now: .zero)
         var silence: Duration?
         defer { if silence != nil { stream.link.expectSilence(nil) } }
+        let isQuiet: Bool = request.interval != nil
+        if isQuiet { stream.link.addQuietCalls(1) }
+        defer { if isQuiet { stream.link.addQuietCalls(-1) } }
         var learned: Duration?
         // On the connection's loop, a heartbeat wakes one thread instead of three.
         try await withTaskExecutorPreference(spread > .zero ? stream.link.executor : nil) {

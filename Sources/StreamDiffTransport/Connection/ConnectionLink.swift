@@ -54,6 +54,12 @@ public final class ConnectionLink: Sendable {
     queue.post { [connection] in connection().expectSilence(TimeAmount(silence ?? .zero)) }
   }
 
+  /// Counts the watches with an agreed interval. Any other call beside them limits the expected silence.
+  /// - Parameter count: 1 when such a watch begins, and -1 when it ends.
+  package func addQuietCalls(_ count: Int) {
+    queue.post { [connection] in connection().addQuietCalls(count) }
+  }
+
   /// Remembers, for the life of the connection, the name under which its client reports on `keyspace`.
   package func noteMachine(_ name: String, in keyspace: KeyspaceName) {
     queue.post { [connection] in connection().machine = (name, keyspace) }

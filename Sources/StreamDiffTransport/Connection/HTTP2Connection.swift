@@ -24,6 +24,8 @@ class HTTP2Connection: ChannelInboundHandler {
   private let bytes: ByteCounters
   private var context: ChannelHandlerContext?
   private var keepalive: KeepaliveTimer
+  /// See `ConnectionLink.addQuietCalls`.
+  private var quietCalls: Int = 0
   private var floodGuard: FloodGuard
   private var timer: Scheduled<Void>?
   private var timerDue = NIODeadline.distantFuture
@@ -93,6 +95,7 @@ class HTTP2Connection: ChannelInboundHandler {
 
   var isOpen: Bool { phase == .open }
   var hasCalls: Bool { openCalls > 0 }
+  private var hasCallBesideQuietOnes: Bool { openCalls > max(1, quietCalls) }
   var channel: (any Channel)? { context?.channel }
 
   /// Sends what was submitted once the present batch of tasks is done.
@@ -116,6 +119,12 @@ class HTTP2Connection: ChannelInboundHandler {
 
   func expectSilence(_ silence: TimeAmount) {
     keepalive.expectedSilence = silence
+    rearm()
+  }
+
+  func addQuietCalls(_ count: Int) {
+    quietCalls += count
+    keepalive.hasSeveralCalls = hasCallBesideQuietOnes
     rearm()
   }
 
@@ -255,7 +264,7 @@ class HTTP2Connection: ChannelInboundHandler {
 
   private func updateTimers(now: NIODeadline) {
     keepalive.callsOpen(hasCalls, now: now)
-    keepalive.hasSeveralCalls = openCalls > 1
+    keepalive.hasSeveralCalls = hasCallBesideQuietOnes
     keepalive.output(unwritten: unwritten, now: now)
     flushed(now: now)
     if !session.isReceivingHeaders {

@@ -182,8 +182,6 @@ def test_a_report_shows_the_download_and_the_certificate(tmp_path):
 def test_the_interval_sets_the_traffic_and_the_silence_but_delays_no_change(site, outside):
     site.publish()
     follow = ("pull", site.work / "quiet", "--atomic", "--follow", "--name=quiet", "--interval=5m")
-    # A follower that still looks out for `stable` has a second call, beside which the connection sends PINGs.
-    follow += ("--at=@newest",)
     with outside.route_to(site.server.address) as door, outside(BackgroundCommand, site.work, *follow, server=door):
         with deploy(site, "quick", "--interval=1s"):
             assert site.outcome("v1", 2) == "done"

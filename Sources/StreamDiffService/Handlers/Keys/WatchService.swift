@@ -64,6 +64,8 @@ struct WatchService: Sendable {
     watch.reportsEveryIndex = false
     watch.reserve = { try await stream.reserveSpace(for: $0) }
     watch.interval = request.interval
+    if request.interval != nil { stream.link.addQuietCalls(1) }
+    defer { if request.interval != nil { stream.link.addQuietCalls(-1) } }
     let tagged = AsyncCondition<TagTarget?>(nil)
     try await watch.run(after: request.after == .zero || request.tag != nil ? nil : after) { update in
       anticipatePull(
