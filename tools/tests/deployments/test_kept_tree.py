@@ -5,10 +5,11 @@ import os
 import random
 import sqlite3
 import subprocess
+import time
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from broken_disk_shim import SOURCE, shim
 from deployed_machine import DeployingMachine
 from file_trees import read_tree
@@ -221,6 +222,37 @@ def test_a_rollback_changes_the_second_that_http_caches_compare(once):
     os.utime(second / "number", (served, served))
     move(once, 1)
     assert once.current.resolve() == first and int((first / "number").stat().st_mtime) > served
+
+
+def test_releases_within_one_second_give_a_file_different_seconds(once):
+    deploy_all(quiet(once), release(1))
+    once.publish(release(2))
+    served = int(time.time()) + 9
+    os.utime(once.current / "number", (served, served))
+    once.sync()
+    once.result(2)
+    assert read_tree(once.current) == release(2) and int((once.current / "number").stat().st_mtime) > served
+
+
+def test_an_edit_during_the_download_of_an_archive_ends_with_that_version(server, tmp_path):
+    dest = tmp_path / "dest"
+    pull = ("pull", dest, "--atomic", "--archive", "--at=@newest", "--delta=never")
+
+    def push(number):
+        weights = {"weights": random.Random(number).randbytes(600_000)}
+        run("push", write_tree(source, weights), "--atomic", "--archive", server=server)
+
+    source = write_tree(tmp_path / "source", {"same": b"in every version"})
+    push(1)
+    run(*pull, server=server)
+    push(2)
+    with held_command(tmp_path, *pull, server=server, after=300_000, replies=True) as (running, hold):
+        edit_unseen(dest / "current/same")
+        hold.resume()
+        assert running.process.wait(90) == 0
+    push(3)
+    run(*pull, server=server)
+    assert read_tree(dest / "current") == read_tree(source)
 
 
 @pytest.mark.parametrize("cause", ["moved channel", "failed version"])

@@ -35,7 +35,7 @@ final class Deployment: Sendable {
   private static let spares = "\(state)/spare"
 
   let path: String
-  let nextScan: NextTreeScan = NextTreeScan()
+  let nextScan: NextTreeScan
   /// A follower sets it when it takes the lock, and keeps it between its rounds.
   let spare: Mutex<SpareTree?> = Mutex(nil)
   let stamps: Mutex<Stamps> = Mutex(Stamps())
@@ -48,6 +48,7 @@ final class Deployment: Sendable {
   /// - Throws: `.refused` if it holds other content under the names of a deployment, or another pull writes to it.
   init(at path: String, under claim: DestinationClaim? = nil) throws(FileError) {
     self.path = path
+    nextScan = NextTreeScan(replacing: Self.currentPath(in: path))
     lock = try DestinationLock(
       try TreeLocation(directory: path).pinned(creating: true), isDryRun: false, under: claim
     ) { (directory, path) throws(FileError) in try Self.openLockFile(in: directory, at: path) }

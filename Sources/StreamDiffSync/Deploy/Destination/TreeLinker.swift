@@ -28,6 +28,8 @@ struct TreeLinker {
   private(set) var linked = 0
   private var lastFailure: FileError?
   private var didLink: LinkObserver?
+  /// Set if the files come from a kept tree.
+  private var liveTree: String?
   private var beforeEntry: () throws(FileError) -> Void = {}
 
   /// - Parameters:
@@ -44,6 +46,7 @@ struct TreeLinker {
     self.didLink = didLink
     created = [([], source)]
     if let (kept, copies) = base {
+      liveTree = current
       try link(copying: copies ? kept.difference.changed : []) {
         DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
       }
@@ -87,6 +90,7 @@ struct TreeLinker {
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     changes = [:]
+    if base != nil { liveTree = current }
     for directory in directories {
       guard let (kept, copies) = base else {
         try update(directory, copying: [], comparesOnlyMode: false) { [source] in
@@ -264,6 +268,7 @@ struct TreeLinker {
       streamdiff_copy_range(original.descriptor, 0, descriptor, 0, status.st_size) == status.st_size
       && (try? copyAttributes(of: path, from: source)) == true && futimens(descriptor, nil) == 0
     if !isCopied { _ = withCString(name) { unlinkat(parent.descriptor, $0, 0) } }
+    if isCopied, let liveTree { ServedTime.advance(of: path, in: target, beyond: liveTree) }
     return isCopied
   }
 

@@ -3,9 +3,6 @@ import StreamDiffCore
 
 /// Gives a proven tree what a new one would have had, and tells the caches of the switch. All functions block.
 extension TreeProof {
-  /// The seconds by which quick rollbacks may push a file's time into the future. A later time comes from a clock's step.
-  private static let maximumLead: Int = 10
-
   /// The seal of the tree as it is, for a version whose number may be new.
   func listing(as target: TreeSeal) -> TreeSeal { target.listing(seal.isArchive ? sealed : [top] + sealed) }
 
@@ -37,7 +34,8 @@ extension TreeProof {
     for index in entries.indices
     where entries[index].kind == .file && difference.changed.contains(entries[index].path) {
       let path = entries[index].path
-      let time = Self.modificationTime(after: try? current?.status(of: path))
+      // Without a time, `utimensat` sets the present, which needs only the right to write.
+      let time = ServedTime.following(try? current?.status(of: path), insteadOf: Glibc.time(nil))
       guard let (parent, name) = try? tree.parent(of: path),
         let before = try? tree.status(of: path, named: name, in: parent),
         FileStamp(before) == entries[index].stamp,
@@ -51,14 +49,6 @@ extension TreeProof {
       digests.insert(sealed[index].digest)
     }
     return nil
-  }
-
-  /// HTTP compares whole seconds, so a file that replaces one of the same second gets the next second.
-  /// - Returns: the argument for `utimensat`. It is `nil` for the present, which needs only the right to write.
-  private static func modificationTime(after served: stat?) -> [timespec]? {
-    let now = Glibc.time(nil)
-    guard let second = served?.st_mtim.tv_sec, (now...now + maximumLead).contains(second) else { return nil }
-    return Array(repeating: timespec(tv_sec: second + 1, tv_nsec: 0), count: 2)
   }
 
   /// Call it after the switch.

@@ -35,6 +35,11 @@ final class NextTreeScan: Sendable {
   private let synced: Mutex<Set<[UInt8]>> = Mutex([])
   private let replaced: Mutex<(files: [DirectoryEntry], changes: NameChanges)> = Mutex(([], NameChanges()))
 
+  /// The path under which the deployment serves its files.
+  let liveTree: String
+
+  init(replacing liveTree: String) { self.liveTree = liveTree }
+
   // MARK: Before the pull
 
   /// - Parameter changed: the names that have changed since `prepared`; `nil` if they are unknown.

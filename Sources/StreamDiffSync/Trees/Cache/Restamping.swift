@@ -5,7 +5,7 @@ extension DirectoryContent {
   ///
   /// A file stays known if a pull has just written it, or if its inode, size and modification time are as they were. An
   /// ordinary destination cannot assume that much, but no program sees a deployed tree before it is complete. An edit after
-  /// this call changes the stamp as usual.
+  /// this call changes the stamp as usual. The download of an archive may link files, so a new change time then means a read.
   /// - Parameters:
   ///   - unknown: files that the next scan must read.
   ///   - keepsKnown: whether no known file has gained or lost a name since the scan, so that its stamp still holds.
@@ -20,7 +20,8 @@ extension DirectoryContent {
       entries[index].isCacheable = false
       guard hasStamps, !unknown.contains(entry.path), let status = try? directory.status(of: entry.path),
         // A pull may have restored only some of the extended attributes of a file that it wrote.
-        entry.stamp?.hasSameData(as: status) ?? entry.attributes?.extended.isEmpty ?? true
+        entry.stamp?.hasSameData(as: status) ?? entry.attributes?.extended.isEmpty ?? true,
+        keepsKnown || entry.stamp == nil || entry.stamp == FileStamp(status)
       else { continue }
       entries[index].stamp = FileStamp(status)
       entries[index].isCacheable = true

@@ -242,11 +242,22 @@ public final class DirectorySink: SyncSink {
           changed.filter { self.scanned.entry($0)?.contentKey != content.entry($0)?.contentKey })
         next.noteReplaced(
           changed.compactMap(self.scanned.entry).filter { $0.kind == .file && $0.stamp != nil })
+        self.advanceTimes(of: changed, in: content, beyond: next.liveTree)
         self.passOn(content)
       } else if self.cache != nil || self.watched != nil {
         try self.withWriter { self.rememberFiles(of: $0) }
       }
       return self.base(content)
+    }
+  }
+
+  /// See `ServedTime`. An archive keeps its times.
+  private func advanceTimes(of changed: Set<[UInt8]>, in content: DirectoryContent, beyond liveTree: String) {
+    guard content.entry([]) == nil, PathText.exists(liveTree) else { return }
+    let tree = RootedDirectory(root: lock.root, at: location)
+    for path in changed {
+      guard let entry = content.entry(path), entry.kind == .file, entry.stamp == nil else { continue }
+      ServedTime.advance(of: path, in: tree, beyond: liveTree)
     }
   }
 
