@@ -52,6 +52,12 @@ extension Catalog {
     return fetched.current
   }
 
+  /// Fails if a push would move a tag to content that was withdrawn from it.
+  func refuseWithdrawn(_ root: Digest, for request: PublishRequest?) async throws {
+    let refusal = try await request?.refusal(ofMoveTo: root) { try await fetchedLedger().current.releases }
+    if let refusal { throw ClientFailure(.refused, refusal) }
+  }
+
   /// Makes a request only once for each head.
   func fetchedLedger(isFresh: Bool = false) async throws -> FetchedLedger {
     if !isFresh, let known = repository.lastLedger.withLock({ $0 }), known.seen == seen { return known }

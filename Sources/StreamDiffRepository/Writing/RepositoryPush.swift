@@ -92,6 +92,7 @@ package final class RepositoryPush: PushClient {
     let latest = try await latest()
     let previous = latest.manifest?[options.keyspace]
     do {
+      try await latest.catalog.refuseWithdrawn(run.sourceRoot, for: options.publish)
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != run.sourceRoot)
     } catch {
       return ClientFailure(error)
@@ -164,6 +165,7 @@ package final class RepositoryPush: PushClient {
     let kind = options.kind ?? .plain
     if let previous { try await checkKind(of: source, kind, against: previous) }
     if let refusal = Self.refusal(of: options, after: previous) { throw refusal }
+    try await latest.catalog.refuseWithdrawn(source.tree.root, for: options.publish)
     if Self.isExact(source, options) {
       // Fails before the upload if the tag is taken.
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != source.tree.root)

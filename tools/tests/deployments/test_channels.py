@@ -9,6 +9,7 @@ from atomic_pushes import history, tree
 from background_command import BackgroundCommand
 from broken_disk_shim import use_small_disks
 from channels import TagFollower, publish, release, tags
+from deployed_machine import Machine
 from file_trees import read_tree
 from lagging_member import SmallChurn
 from replica_group import Group
@@ -131,6 +132,21 @@ def test_a_refused_move_leaves_the_tag(server, tmp_path):
 def test_mistakes_are_explained(server, command, code, message, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert message in run(*command.split(), server=server, codes=(code,)).stderr
+
+
+@pytest.mark.parametrize("place", ["server", "repository"])
+def test_a_repeated_push_does_not_undo_a_rollback(server, tmp_path, place):
+    machine = Machine(tmp_path, server if place == "server" else None)
+    for number in (1, 2):
+        machine.publish(number)
+    machine.move(1)
+    push = ("push", tmp_path / "source", *machine.place)
+    for flags in (["--dry-run"], []):
+        said = run(*push, "--tag=stable", "--move", *flags, server=machine.server, codes=(5,)).stderr
+        assert "this content was withdrawn from stable" in said
+    run(*push, "--tag=canary", "--move", server=machine.server)
+    machine.move(run_json(*push, server=machine.server)["version"])
+    run(*push, "--tag=stable", "--move", server=machine.server)
 
 
 def test_a_move_whose_reply_is_lost_is_applied_once(server, tmp_path):

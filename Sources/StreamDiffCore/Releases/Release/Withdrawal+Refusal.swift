@@ -12,6 +12,18 @@ extension ReleaseLedger.Withdrawal {
   }
 }
 
+extension PublishRequest {
+  /// Why a push must not move its tag to this content. A pipeline that runs again would otherwise undo a rollback.
+  /// - Parameter ledger: is called only for a push that moves a tag.
+  package func refusal(ofMoveTo root: Digest, by ledger: () async throws -> ReleaseLedger) async rethrows
+    -> String?
+  {
+    guard movesTag, let tag, let move = try await ledger().withdrawal(of: root, from: tag) else { return nil }
+    return "nothing was published, because this content was withdrawn from \(tag) \(move.attribution): "
+      + "push a fix, or push it without --tag and --move, and then move \(tag) to that version"
+  }
+}
+
 extension VersionLog.Move {
   /// Such as "by alice (breaks the login)".
   package var attribution: String {

@@ -103,6 +103,7 @@ final class AtomicPush: Sendable {
     }
     let version = try await pool.run { [keyspace] in try view.version(of: keyspace) }
     try await admit(replacing: head, hasVersion: version?.conditionRoot != nil)
+    if isVersioned { try await refuseWithdrawnContent(in: view) }
     let isFirst = version == nil && head.tree.count == 0
     guard isFirst || hello.root != nil else {
       throw SyncProtocolError(.refused, "keyspace \(keyspace) has content, so an atomic push needs a root")
@@ -126,6 +127,14 @@ final class AtomicPush: Sendable {
       _ = try await replica.discardDraft(of: keyspace)
     }
     return try await beginDraft(after: head, isShared: isFirst && request.takesAnyDraft)
+  }
+
+  private func refuseWithdrawnContent(in view: StateView) async throws {
+    guard let root = hello.root else { return }
+    let refusal = try await request.refusal(ofMoveTo: root) {
+      try await pool.run { [keyspace] in try view.completeLedger(of: keyspace) }
+    }
+    if let refusal { throw SyncProtocolError(.refused, refusal) }
   }
 
   private func admit(replacing head: ReplicaContent, hasVersion: Bool) async throws {

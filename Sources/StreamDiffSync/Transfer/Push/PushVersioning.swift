@@ -44,7 +44,11 @@ extension PublishRequest {
     if let mismatch = condition.refusal(head: hasHead ? content.root : nil) {
       return ClientFailure(.refused, mismatch.description(for: keyspace), reason: .conflict)
     }
-    guard let tag, !movesTag, hasVersion else { return nil }
+    guard let tag, hasVersion else { return nil }
+    if movesTag {
+      let ledger: ReleaseLedger = try await versions.position(of: tag).ledger
+      return await refusal(ofMoveTo: sourceRoot) { ledger }.map { ClientFailure(.refused, $0) }
+    }
     let log = try await versions.log()
     guard let owner = log.versions.first(where: { $0.tags.contains(tag.description) }) else { return nil }
     if owner == log.head, owner.root == sourceRoot, !owner.hasUnfinishedPush { return nil }
