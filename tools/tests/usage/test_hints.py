@@ -86,6 +86,8 @@ def test_a_version_on_no_channel_is_pointed_out(server, site):
         run(*command, server=server)
         assert run("rollout", "status", server=server).stderr == ""
     assert push("5", "--tag=canary", "--move") == ""
+    run("version", "tag", "v1", "stable", server=server)
+    assert "v5 is not on stable" in push("5")
 
 
 @pytest.mark.main_rows("flags1")

@@ -7,7 +7,7 @@ package enum ChannelHints {
   package static let listed: Int = 4
   static let usualChannel: String = "stable"
 
-  /// The channels that a pushed version has missed; none if it is on a channel.
+  /// The channels that a pushed version has missed. If it is on another channel, only `stable` counts.
   /// - Parameters:
   ///   - own: the version's tags.
   ///   - tags: the keyspace's tags before the push, and whether each has a recorded move.
@@ -17,7 +17,10 @@ package enum ChannelHints {
       guard ChannelMark(tag.description) == nil else { return false }
       return tags[tag] == true || tag.description == usualChannel
     }
-    return own.contains(where: isChannel) ? [] : Array(tags.keys.filter(isChannel).sorted().prefix(listed))
+    guard own.contains(where: isChannel) else {
+      return Array(tags.keys.filter(isChannel).sorted().prefix(listed))
+    }
+    return own.contains(.stable) || tags[.stable] == nil ? [] : [.stable]
   }
 
   /// Whether a status should say that the newest version is on no channel. It does not after a rollback from that version,

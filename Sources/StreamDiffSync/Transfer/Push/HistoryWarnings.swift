@@ -31,8 +31,10 @@ package struct HistoryWarnings: Sendable {
     let reading = "only --at \(VersionChoice.newestName) reads it"
     guard names.isEmpty else {
       let readers = version.missedChannels.contains(.stable) ? ", and \(reading)" : ""
+      // An existing version may be on another channel.
+      let place = !version.isNew && version.missedChannels == [.stable] ? "not on stable" : "on no channel"
       return [
-        "v\(version.number) is on no channel, so machines that follow \(names.joined(separator: " or ")) do not get it\(readers): "
+        "v\(version.number) is \(place), so machines that follow \(names.joined(separator: " or ")) do not get it\(readers): "
           + "push with --tag \(names.count == 1 ? names[0] : "CHANNEL") --move"
       ]
     }

@@ -2,14 +2,15 @@ import StreamDiffCore
 import Testing
 
 @Suite struct ChannelHintsTests {
-  @Test("a push misses moved tags and stable, unless it is on one of them")
+  @Test("a push misses moved tags and stable, and only stable if it is on another one")
   func push() throws {
     let canary = try #require(VersionTag("canary"))
     let stable = try #require(VersionTag("stable"))
     let release = try #require(VersionTag("release-1"))
     let tags = [canary: true, stable: false, release: false]
     #expect(ChannelHints.missed(byVersionWith: [release], among: tags) == [canary, stable])
-    #expect(ChannelHints.missed(byVersionWith: [canary], among: tags).isEmpty)
+    #expect(ChannelHints.missed(byVersionWith: [canary], among: tags) == [stable])
+    #expect(ChannelHints.missed(byVersionWith: [canary], among: [canary: true]).isEmpty)
     #expect(ChannelHints.missed(byVersionWith: [stable], among: [canary: true]).isEmpty)
     #expect(ChannelHints.missed(byVersionWith: [], among: [release: false]).isEmpty)
   }
