@@ -169,7 +169,13 @@ package struct ChannelRestore {
   ) -> Step {
     let root: Digest = channel.version.root
     var options = options
-    options.message = options.message ?? "restored \(channel.version.number) from \(backup.name)"
+    var message: String = options.message ?? "restored \(channel.version.number) from \(backup.name)"
+    if let stable = history.channels.first(where: { $0.name == .stable })?.version,
+      channel.version.number < stable.number, root != stable.root
+    {
+      message = VersionNote.fitting(message: RestorePlan.olderMark + message) { _ in }
+    }
+    options.message = message
     var ledger = ReleaseLedger()
     for withdrawal in history.ledger.withdrawals where withdrawal.channel == channel.name {
       if withdrawal.root != root { ledger.add(withdrawal) }

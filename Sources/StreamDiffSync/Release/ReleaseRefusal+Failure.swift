@@ -51,7 +51,8 @@ extension ReleaseRefusal {
       let state = found.map { "names v\($0)" } ?? "does not exist"
       return "channel \(name) \(state), but the condition was \(expected.text), so nothing has moved"
     case .older(let number, let current):
-      return "v\(number) was not promoted, because it is older than v\(current) on \(channel)"
+      let subject = number < current ? "it" : "its restored content"
+      return "v\(number) was not promoted, because \(subject) is older than v\(current) on \(channel)"
     case .withdrawn(let number, let move):
       return
         "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution)"
@@ -93,6 +94,7 @@ extension ReleaseRefusal {
     case .notReturned(let unfinished): .showChannel(unfinished.rollout.channel)
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
     case .haltedReturn(let name, _): .showChannel(name)
+    case .older(let number, let current) where number > current: .approveVersion(number)
     case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion

@@ -94,10 +94,13 @@ extension StreamDiffClient {
     var options = options
     // Only an export has several keyspaces.
     if case .backup = source { options.exportedKeyspace = nil }
+    let live: VersionLog? = await versionLog(of: keyspace)
+    // Without versions, a damaged value would end the push halfway.
+    if case .backup = source { options.readsValuesFirst = live == nil }
     let isWhole: Bool = options.deletions != .none && options.exclude.isEmpty
     guard isWhole, !options.isDryRun, options.tag == nil, options.ifRoot == .any,
       let root = saved.channels.history?.head.root,
-      let retained = await versionLog(of: keyspace)?.revertTarget(for: root)
+      let retained = live?.revertTarget(for: root)
     else { return try await push(source, to: keyspace, options: options, observer: observer) }
 
     var trial = options

@@ -11,6 +11,7 @@ from file_trees import read_tree
 from initialized_server import InitializedServer, command
 from local_files import write_tree
 from proxy_faults import Hold
+from rotten_bits import rot
 from snapshots import create, write_entries
 from streamdiff_tools import Server, run, run_json
 from tcp_proxy import Proxy
@@ -91,6 +92,31 @@ def test_a_few_keys_return_without_the_others(server, tmp_path, no_temporary_spa
     assert carried(server, "snapshot", "rollback", index) < 100_000
     lines = map(json.loads, run("scan", server=server).stdout.splitlines())
     assert {each["key"]: each["value"] for each in lines} == entries
+
+
+def test_a_rollback_that_needs_a_damaged_value_changes_nothing(server, tmp_path):
+    old = {"a": b"old", "m": random.Random(1).randbytes(12 << 20), "z": random.Random(2).randbytes(200_000)}
+    run("push", write_tree(tmp_path / "source", old), "--keyspace=app", server=server)
+    rot(server, old["z"])
+    index = run_json("snapshot", "create", server=server, codes=(0, 3))["index"]
+    new = dict.fromkeys(old, b"new")
+    run("push", write_tree(tmp_path / "source", new), "--keyspace=app", "--delete-anyway", server=server)
+    run("snapshot", "rollback", index, "--keyspace=app", server=server, codes=(3,))
+    assert content(server, tmp_path) == new
+
+
+def test_a_restored_canary_that_was_older_than_stable_is_promoted_only_by_its_number(server, tmp_path):
+    for name, target in (("older", "app:canary"), ("good", "app")):
+        publish(server, tmp_path, files(name), target)
+    index = create(server)
+    run("drop", "app", "--yes", server=server)
+    run("restore", index, "app", "--no-wait", server=server)
+    assert channels(server) == {"stable": 1, "canary": 2}
+    said = run("promote", "app", "--no-wait", server=server, codes=(5,)).stderr
+    assert "its restored content is older" in said and "--if-version v2" in said and page(server) == "good"
+    run("deploy", "app:canary", tmp_path / "canary", "--once", server=server)
+    run("promote", "app", "--no-wait", "--if-version", "v2", server=server)
+    assert page(server) == "older"
 
 
 def test_another_member_supplies_the_rest_of_a_snapshot(group, tmp_path):

@@ -30,6 +30,9 @@ extension ReleaseMachine {
         stay(awaiting: current, on: target, .unchanged)
         return wait()
       }
+      if target == .stable, approved == nil, version.message.hasPrefix(RestorePlan.olderMark) {
+        return .finish(.refused(.older(version.number, than: current.number)))
+      }
     }
     if approved == nil, let withdrawal = position.withdrawal(of: version.root) {
       return .finish(.refused(.withdrawn(version.number, by: withdrawal)))

@@ -7,6 +7,10 @@ package struct RestorePlan: Sendable {
     case channel(VersionTag)
   }
 
+  /// Begins the message of a version that was older than that of `stable` in its backup. Its new number is higher all the
+  /// same, so `promote` looks for this.
+  package static let olderMark: String = "older than stable: "
+
   /// `stable` comes first, so that nothing else can keep it from coming back. The others follow, the oldest version first.
   package let channels: [TaggedHistory.Channel]
   /// The backup's channels that stay removed.

@@ -117,6 +117,18 @@ struct PushAttempt {
     return true
   }
 
+  /// Fails if the source cannot supply a value that the session would send.
+  func readChangedValues(_ client: any PushClient) async throws {
+    var question = Comparison(previewing: options)
+    question.rules.liftGuard()
+    let found = try await observer.show(.unmeasured(.comparing)) {
+      try await local.compare(with: client, question, into: PlannedPuts())
+    }
+    for keys in found.differences.batches {
+      try await FileThreads.run { [content = local.content] in try content.readValues(of: keys) { _, _ in } }
+    }
+  }
+
   /// The keys that only the receiver has.
   func extraKeys(_ client: any PushClient) async throws -> [[UInt8]] {
     var check = preview
@@ -131,6 +143,26 @@ struct PushAttempt {
     if !local.unread.isEmpty { question.rules.sparesOthers = true }
     return try await observer.show(.unmeasured(.comparing)) { [kind = local.kind] in
       try await local.compare(with: client, question, into: PlanSummary(kind))
+    }
+  }
+}
+
+/// The keys that a push would put, in batches whose values fit in memory.
+private struct PlannedPuts: Differences {
+  private static let batchBytes: Int = 8 << 20
+
+  private(set) var batches: [[[UInt8]]] = []
+  private var spareBytes: Int = 0
+
+  mutating func add(_ operations: [PlannedOperation]) {
+    for operation in operations {
+      guard case .put(let valueBytes) = operation.change else { continue }
+      if spareBytes <= 0 {
+        batches.append([])
+        spareBytes = Self.batchBytes
+      }
+      batches[batches.count - 1].append(operation.key)
+      spareBytes -= operation.key.count + valueBytes
     }
   }
 }

@@ -237,6 +237,7 @@ struct PushDriver {
       }
       if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
+    if options.readsValuesFirst, sends, !attempt.hasBegun { try await attempt.readChangedValues(client) }
     let isDirectory = if case .directory = attempt.local { true } else { false }
     return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)
   }

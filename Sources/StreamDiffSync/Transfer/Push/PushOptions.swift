@@ -43,6 +43,8 @@ public struct PushOptions: Sendable {
   public var tag: VersionTag?
   /// Takes `tag` from the version that has it.
   package var movesTag = false
+  /// Reads all values that differ before it sends the first, for a source that may be damaged.
+  var readsValuesFirst: Bool = false
   /// The version keeps the first 1,024 bytes.
   public var message: String?
   /// The path of a copy of the keyspace's current content, in the source's format. The push is then sent as a patch. If the
