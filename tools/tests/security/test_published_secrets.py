@@ -106,6 +106,9 @@ def test_a_push_refuses_copies_of_its_own_token_and_keys_but_no_other_secret(hos
     (source / "other.pem").write_bytes(openssl("ecparam", "-genkey", "-name", "prime256v1"))
     (source / "machine.token").write_text(host.invite("copies")["token"])
     assert host.operate(*push).stderr == ""
+    (source / "bundle.js").write_text("var a;" * 9000 + host.operator)
+    assert "bundle.js contains a StreamDiff token" in host.operate(*push, code=5).stderr
+    assert "bundle.js" not in host.operate("ls", "--keyspace=copies").stdout
     (source / ".env").write_text(f"STREAMDIFF_TOKEN={host.operator}")
     (source / "old.key").write_bytes((host.setup / "ca.key").read_bytes())
     assert host.operate(*push, code=5).stderr.endswith("--exclude '/.env' --exclude '/old.key'\n")

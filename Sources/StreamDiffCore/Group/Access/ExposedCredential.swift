@@ -33,7 +33,7 @@ package struct ExposedCredential: Equatable, Sendable {
 
   /// The refusal of a file that has the credential somewhere in its bytes.
   package func refusalOfContent(canBeExcluded: Bool) -> String {
-    let fact = "\(printable(path)) contains \(what), and every machine would get it, so nothing was published"
+    let fact = "\(printable(path)) contains \(what), and every reader would get it, so it was not sent"
     let remedy =
       canBeExcluded
       ? "remove it from SOURCE, or add --exclude \(shellQuoted(pattern))" : "remove it from the file"

@@ -209,6 +209,7 @@ struct PushTransfer {
     let checkNames = checkOfNames(as: format, beside: early)
     var cache = options.cache
     cache.watched = follow?.tree
+    if !isRelease { cache.secretsInChangedFiles = credentials?.client.secretSearch() }
     for _ in 0..<Self.maximumScans {
       let opened = try await OpenedSource.open(source, as: format, copying: links)
       if options.exportedKeyspace != nil {

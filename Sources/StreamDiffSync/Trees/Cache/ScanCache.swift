@@ -21,6 +21,8 @@ public struct ScanCache: Sendable {
   /// Makes the scan of a source fail at a file with one of these secrets. Such scans have a cache file of their own, so they
   /// skip only files that the same search has passed.
   var secrets: SecretSearch?
+  /// As `secrets`, but it skips all cached files, so that a push with a new token need not read its source again.
+  var secretsInChangedFiles: SecretSearch?
 
   public init(directory: String?) { self.directory = directory }
 

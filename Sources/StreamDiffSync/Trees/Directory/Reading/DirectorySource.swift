@@ -42,7 +42,7 @@ public struct DirectorySource: SyncSource {
   {
     let changes = SourceChanges()
     var location = location
-    if options.isSource { location.secrets = options.cache.secrets }
+    if options.isSource { location.secrets = options.cache.secrets ?? options.cache.secretsInChangedFiles }
     location.asksForWriters = options.isSource
     return source(
       of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
