@@ -98,8 +98,15 @@ def test_unrelated_files_are_not_overwritten_by_records(server, tmp_path):
     for flags in ([], ["--no-delete"]):
         assert_refused(server, dest, *flags, words="other fields")
     dest.write_text(lines({"id": n, "total": -1} for n in range(5)))
+    assert_refused(server, dest, words="would lose 5 of its 5 records")
+    dest.write_text(lines(orders[:4] + [{"id": 4, "total": -1}]))
     run("pull", dest, "--values", server=server)
     assert dest.read_text() == lines(orders)
+    # The file of an earlier pull may lose all its records.
+    refunds = [{"id": n, "total": 0} for n in range(5)]
+    push_records(server, refunds)
+    run("pull", dest, "--values", server=server)
+    assert dest.read_text() == lines(refunds)
 
 
 def test_an_unrelated_file_is_found_although_its_first_keys_are_not_shared(server, tmp_path):

@@ -61,9 +61,7 @@ struct EntryFileWriter: Sendable {
       }
       try writer.flush()
       if old != nil { try copyPermissions(to: file) }
-      if case .values(let values) = format, values.keyFields.isEmpty {
-        ValuesMark.set(on: file, for: values.keyspace)
-      }
+      if case .values(let values) = format { ValuesMark.set(on: file, for: values.keyspace) }
       guard fsync(file.descriptor) == 0 else { throw FileError.system("sync", path: temporaryPath) }
       mark.set()
       guard stamp == old else { throw changed }

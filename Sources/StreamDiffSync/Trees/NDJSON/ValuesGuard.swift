@@ -62,7 +62,10 @@ struct ValuesGuard: Sendable {
     guard rules.isGuarded || rules.keepsOthers else { return }
     guard !isKeyless else { return try checkKeyless(fetched) }
     if rules.isGuarded { try checkLoss(of: deletions + repeatedLines, among: old.lines) }
-    guard try holdsOtherRecords(than: fetched) else { return }
+    guard try holdsOtherRecords(than: fetched) else {
+      if rules.isGuarded { try checkChangedRecords(fetched, besides: deletions + repeatedLines) }
+      return
+    }
     let finding = "its records have other fields than those of \(format.keyspace)"
     guard rules.isGuarded else { throw cannotKeep(finding) }
     throw SyncLocalError(
@@ -85,7 +88,7 @@ struct ValuesGuard: Sendable {
   /// Without keys, a changed value looks like a deleted line. Only a file that an earlier pull wrote may lose most of them.
   private func checkKeyless(_ fetched: SortedEntries) throws {
     try checkLoss(of: old.lines - fetched.tree.count, among: old.lines)
-    if let file = try? EntryFile.open(path), ValuesMark.isPresent(on: file, for: format.keyspace) { return }
+    if wasPulled() { return }
     var removals = RunSorter(SortBounds())
     removals.directory = fetched.directory
     try fetched.visitAll { entry throws(FileError) in
@@ -100,6 +103,28 @@ struct ValuesGuard: Sendable {
     try removals.spill()
     let lost = try SortedEntries(merging: [old.entries.asRun] + removals.runs, in: fetched.directory)
     try checkLoss(of: lost.tree.count, among: old.entries.tree.count)
+  }
+
+  /// An unrelated file can have the same keys and fields. Only a file that an earlier pull wrote may lose most of its records.
+  private func checkChangedRecords(_ fetched: SortedEntries, besides deleted: Int) throws {
+    var ours = RecordCursor(entries: old.entries)
+    var theirs = RecordCursor(entries: fetched)
+    var lost = deleted
+    while let pair = try ours.merge(&theirs) {
+      if pair.left != nil, pair.right != nil, pair.differs { lost += 1 }
+    }
+    do { try checkLoss(of: lost, among: old.lines) } catch {
+      guard !wasPulled() else { return }
+      throw SyncLocalError(
+        .tooManyDeletions(count: lost, of: old.lines),
+        "\(path) may be unrelated: no pull of \(format.keyspace) wrote it as it is, and it would lose \(lost) of its "
+          + "\(old.lines) records; nothing has been changed")
+    }
+  }
+
+  /// Reads the entire file.
+  private func wasPulled() -> Bool {
+    (try? EntryFile.open(path)).map { ValuesMark.isPresent(on: $0, for: format.keyspace) } ?? false
   }
 
   /// Serial numbers are common keys, so unrelated files often share them. The file counts as unrelated if, among the first
