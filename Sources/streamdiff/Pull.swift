@@ -17,10 +17,11 @@ struct Pull: KeyspaceCommand {
         streamdiff pull ./copy --repo https://cdn.example.com/site --trust key.pub
 
       Only what differs is fetched, and each file has its old or its new content, whatever happens. In a directory, a pull \
-      deletes only unedited files that an earlier pull wrote; --delete also deletes the others.
+      deletes and replaces only unedited files that an earlier pull wrote. It lists other files that are in the way, and \
+      exits with 2; --delete makes DEST equal to the keyspace. --follow always undoes edits of the keyspace's files.
 
-      A pull that has no record of earlier pulls into DEST lists the files that the keyspace lacks, and exits with 2. \
-      --delete or --no-delete says what to do with them.
+      A pull that has no record of earlier pulls into DEST lists the files that the keyspace lacks or has with other \
+      content, and exits with 2. --delete and --no-delete both replace the latter, and say what to do with the former.
 
       After an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
       created: a directory, or a file of NDJSON in key order. If DEST is a link to a file, that file is written; "-" \
@@ -81,7 +82,7 @@ struct Pull: KeyspaceCommand {
     var at: String?
     @OptionGroup var output: DestinationFormatOptions
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
-    @Flag(help: "Also delete files that no pull wrote, or that were edited.") var delete = false
+    @Flag(help: "Also delete or replace files that no pull wrote, or that were edited.") var delete = false
     @Flag(help: "Delete nothing, not even what an earlier pull wrote.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Pull even if the source was restored to an older state, or holds an unfinished push.")

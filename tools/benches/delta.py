@@ -330,14 +330,14 @@ def measure_huge(work: Path, scale: float) -> list[str]:
         remote = ("--server", server.address)
         timed(None, BINARY, "push", old, "--atomic", *remote)
         roots = {measure_hop("push --base", "push", new, "--base", old, *remote, server=server)}
-        roots.add(measure_hop("pull", "pull", fresh_copy(old, work / "copy"), *remote, server=server))
+        roots.add(measure_hop("pull", "pull", fresh_copy(old, work / "copy"), "--delete", *remote, server=server))
     for directory in ("state", "copy"):
         shutil.rmtree(work / directory)
     writing = ("--repo", repository.url, *repository.writing)
     timed(None, BINARY, "push", old, *writing)
     roots.add(measure_hop("push --repo --base, download", "push", new, "--base", old, *writing))
     shutil.rmtree(new)
-    roots.add(measure_hop("repository reader", "pull", old, *repository.reading))
+    roots.add(measure_hop("repository reader", "pull", old, "--delete", *repository.reading))
     require(len(roots) == 1, f"the hops ended at different roots: {roots}")
     return missed
 

@@ -50,7 +50,7 @@ class Update:
 def edited(update: Update) -> list[Transfer]:
     command = update.pull("--exclude=optimizer.pt")
     write_tree(update.dest, {"config.json": b"edited"})
-    return [update.link.run(*command)]
+    return [update.link.run(*command, "--delete")]
 
 
 def killed(update: Update) -> list[Transfer]:
@@ -154,6 +154,6 @@ def measure_long_file(work: Path, scale: float) -> Iterator[tuple[str, int, list
             changed.write((tails[1] / "weights.bin").read_bytes())
         yield hop("`push --base`", server, "push", source, "--base", dest)
         shutil.rmtree(source)
-        yield hop("pull", server, "pull", dest)
+        yield hop("pull", server, "pull", dest, "--delete")
         require(len(roots) == 1, f"the hops ended at different roots: {roots}")
         yield hop("pull of the older version, which the server encodes", server, "pull", dest, "--at=v1")

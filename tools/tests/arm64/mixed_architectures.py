@@ -85,7 +85,7 @@ def test_a_patch_travels_in_a_push_and_in_a_pull(pair, frame, tmp_path):
         assert not summary(
             BINARY, "push", source, "--atomic", "--delta=never", f"--keyspace={frame}", server=server
         ).get("patched")
-    pulled, kinds = observed(client, server, "pull", old, f"--keyspace={frame}", "--rate-max=200kB")
+    pulled, kinds = observed(client, server, "pull", old, "--delete", f"--keyspace={frame}", "--rate-max=200kB")
     assert (pulled["patches"], pulled.get("patch_failure"), kinds) == (1, None, {kind})
     assert read_tree(old) == read_tree(new) and pulled["root"] == pushed["root"]
 
@@ -100,7 +100,7 @@ def test_a_patch_travels_as_a_file_of_a_repository(writer, reader, frame, tmp_pa
     run("push", new, "--base", old, "--repo", repository, binary=writer)
     files = [path.read_bytes() for path in repository.rglob("*") if path.is_file()]
     assert any(kind in first_frames(data) for data in files)
-    pulled = summary(reader, "pull", old, "--repo", repository)
+    pulled = summary(reader, "pull", old, "--delete", "--repo", repository)
     assert (pulled["patches"], pulled.get("patch_failure")) == (1, None)
     assert read_tree(old) == read_tree(new)
     if kind == DEFLATE_FRAME:
@@ -113,7 +113,7 @@ def test_deltas_travel_in_a_push_and_in_a_pull(pair, tmp_path):
     source = write_tree(tmp_path / "source", {"file": edited(NOISE)})
     # The server has never had this content, so it has no patch for it.
     copy = write_tree(tmp_path / "copy", {"file": NOISE[1:]})
-    for command in (("push", source), ("pull", copy)):
+    for command in (("push", source), ("pull", copy, "--delete")):
         done, kinds = observed(client, server, *command, "--delta=always", "--keyspace=deltas")
         assert not kinds and done["bytes_reused"] > len(NOISE) / 2 > traffic(done), done
     assert read_tree(copy) == read_tree(source)

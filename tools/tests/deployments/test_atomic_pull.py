@@ -246,7 +246,7 @@ def test_no_pull_writes_into_a_deployed_tree(site, server):
     for dest in (site.current, f"{site.current}/", site.current.resolve(), site.current / "new/deeper"):
         for flags in ([], ["--atomic"]):
             assert "must not change" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
-    assert run_json("pull", site.current, "--dry-run", server=server)["entries_changed"] == 12
+    assert run_json("pull", site.current, "--delete", "--dry-run", server=server)["entries_changed"] == 12
     assert read_tree(site.current) == release(1)
 
 

@@ -109,7 +109,7 @@ def test_a_repository_chains_them_and_keeps_them_in_a_prune(tmp_path):
         run("push", write_tree(tmp_path / "source", bundles(release)), "--repo", repo)
     run("repo", "prune", repo, "--keep-last=3")
     run("repo", "verify", repo)
-    pulled = run_json("pull", write_tree(tmp_path / "dest", bundles(1)), "--repo", repo)
+    pulled = run_json("pull", write_tree(tmp_path / "dest", bundles(1)), "--delete", "--repo", repo)
     assert pulled["patches"] == 2 and pulled["bytes_received"] < 30_000
     assert read_tree(tmp_path / "dest") == bundles(3)
 
@@ -133,7 +133,7 @@ def test_a_release_stores_one_patch_and_a_machine_that_missed_15_gets_them(tmp_p
         members |= {f"{n}.class": revised(n, 9_000, release) for n in range(release % 2, 90, 2)}
         run("push", write_tree(tmp_path / "source", {"app.jar": zipped(members)}), "--repo", repo)
     assert sum(content.startswith(b"SDRP") for content in read_tree(repo).values()) == 15
-    assert run_json("pull", dest, "--repo", repo)["patches"] == 15
+    assert run_json("pull", dest, "--delete", "--repo", repo)["patches"] == 15
     assert read_tree(dest) == {"app.jar": zipped(members)}
 
 

@@ -42,7 +42,7 @@ def push(tmp_path, files, *flags, server=None):
 
 
 def pull(dest, files, *flags, server=None):
-    result = run_json("pull", dest, *flags, server=server)
+    result = run_json("pull", dest, "--delete", *flags, server=server)
     assert result.get("patch_failure") is None
     is_equal = read_tree(dest) == files
     assert is_equal

@@ -77,7 +77,7 @@ class Keyspace:
         return self.run("push", write_tree(self.work / name, files), "--delete-anyway", *flags)
 
     def pull(self, files, *flags):
-        result = self.run("pull", self.work / "dest", "--delete-anyway", *flags)
+        result = self.run("pull", self.work / "dest", "--delete", "--delete-anyway", *flags)
         is_equal = read_tree(self.work / "dest") == files
         assert is_equal and result.get("patch_failure") is None
         return result
@@ -110,7 +110,7 @@ def test_the_server_encodes_such_patches_for_mirrors(server, tmp_path, name):
     with Server(tmp_path / "target") as target:
         run(*mirror_command(server, target))
         run("push", write_tree(tmp_path / "new", new), "--delta", "never", server=server)
-        run("pull", write_tree(tmp_path / "dest", old), "--delta", "always", server=server)
+        run("pull", write_tree(tmp_path / "dest", old), "--delete", "--delta", "always", server=server)
         run(*mirror_command(server, target))
         assert status(target)["counters"]["mirror_patches_decoded"] == 1
         run("verify", tmp_path / "new", server=target)

@@ -34,7 +34,7 @@ def push(server, tmp_path, files, *flags):
 
 def pull(server, dest, *flags):
     """Returns the number of patches that led to the keyspace's content."""
-    result = run_json("pull", dest, *flags, server=server)
+    result = run_json("pull", dest, "--delete", *flags, server=server)
     assert result.get("patch_failure") is None
     run("verify", dest, *flags, server=server)
     return result["patches"]

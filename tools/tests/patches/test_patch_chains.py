@@ -22,7 +22,7 @@ def push(server, source, files):
 
 
 def pull(server, dest):
-    result = run_json("pull", dest, server=server)
+    result = run_json("pull", dest, "--delete", server=server)
     assert result.get("patch_failure") is None
     run("verify", dest, server=server)
     return result

@@ -112,7 +112,7 @@ def test_changes_to_files_that_the_patch_does_not_use_keep_the_shared_patch(keys
     old, new = (without(checkpoint(step), "optimizer.pt") for step in (0, 1))
     keyspace.update(old, new, is_atomic=is_atomic)
     other = shutil.copytree(keyspace.dest, keyspace.work / "other")
-    assert keyspace.pull(dest=other).summary["patches"] == 1
+    assert keyspace.pull("--delete", dest=other).summary["patches"] == 1
     write_tree(keyspace.dest, {"tokens": b"edited", "model/notes": b"added"})
     (keyspace.dest / "model/weights").chmod(0o600)
     pulled = keyspace.pull("--delete")
@@ -126,7 +126,7 @@ def test_a_copy_of_an_older_version_is_recognized_without_a_record(keyspace):
     for step in range(4):
         keyspace.push(without(checkpoint(step), "optimizer.pt"))
     write_tree(keyspace.dest, {**without(checkpoint(1), "optimizer.pt"), "model/config.json": b"edited"})
-    assert keyspace.pull().carried < SMALL
+    assert keyspace.pull("--delete").carried < SMALL
     assert keyspace.holds(without(checkpoint(3), "optimizer.pt"))
 
 
@@ -164,10 +164,10 @@ def test_a_large_fallback_says_why_in_the_summary_the_json_and_the_counter(keysp
     for dest in (keyspace.dest, other):
         write_tree(dest, {"second": weights(3, MODEL)})
     before = counted()
-    pulled = keyspace.pull()
+    pulled = keyspace.pull("--delete")
     assert pulled.summary["patches"] == 1 and "different old versions" in pulled.summary["patch_fallback"]
     assert MODEL < pulled.carried < MODEL + SMALL
-    text = run(*keyspace.command(dest=other), server=keyspace.server).stdout
+    text = run(*keyspace.command("--delete", dest=other), server=keyspace.server).stdout
     assert "compared the other files, because the two sides have different old versions" in text
     wait_until(lambda: counted() == before + 2, 60, "the counter")
     assert counted("unknown_base") > 0, "the push had no base"
@@ -186,7 +186,7 @@ def large(keyspace):
     keyspace.pull()
     keyspace.pull("--atomic", "--exclude=*.log", dest=keyspace.work / "deployed")
     keyspace.push(new)
-    clean = keyspace.pull("--delta=always", dest=write_tree(keyspace.work / "clean", old))
+    clean = keyspace.pull("--delta=always", "--delete", dest=write_tree(keyspace.work / "clean", old))
     assert clean.summary["patches"] == 1 and 1.2 * MB < clean.carried < 3.5 * MB
     return new, clean.carried
 
@@ -236,7 +236,7 @@ def test_a_pull_of_a_snapshot_is_patched_from_a_later_version(keyspace):
     index = run_json("snapshot", "create", server=keyspace.server)["index"]
     keyspace.push(new)
     write_tree(keyspace.dest, new)
-    assert keyspace.pull("--at", index).carried < SMALL
+    assert keyspace.pull("--delete", "--at", index).carried < SMALL
     assert keyspace.holds(old)
 
 
@@ -258,8 +258,8 @@ def test_a_pull_spools_in_dest_only_if_the_result_still_fits(keyspace, small_dis
     keyspace.push(new)
     keyspace.link.environment["TMPDIR"] = small_disk(2)
     roomy, tight = (write_tree(small_disk(mebibytes) / "dest", old) for mebibytes in (14, 10))
-    assert keyspace.pull(dest=roomy).carried < SMALL
-    assert "space" in keyspace.pull(dest=tight).summary["patch_fallback"]
+    assert keyspace.pull("--delete", dest=roomy).carried < SMALL
+    assert "space" in keyspace.pull("--delete", dest=tight).summary["patch_fallback"]
     assert keyspace.holds(new, roomy) and keyspace.holds(new, tight)
 
 
@@ -276,7 +276,7 @@ def test_a_repository_patches_a_disturbed_destination_if_it_has_what_the_patch_n
     write_tree(tmp_path / "edited", {"model/config.json": b"edited"})
     write_tree(tmp_path / "lacking", {"model/weights": weights(2, MODEL)})
     for name, flags in ways.items():
-        pulled = run_json("pull", tmp_path / name, *flags, *repository)
+        pulled = run_json("pull", tmp_path / name, "--delete", *flags, *repository)
         if name == "lacking":
             assert pulled["patches"] == 0 and "edited or missing" in pulled["patch_fallback"]
         else:
@@ -284,7 +284,7 @@ def test_a_repository_patches_a_disturbed_destination_if_it_has_what_the_patch_n
         is_equal = read_tree(tmp_path / name) == without(steps[2], *["tokens"] * bool(flags))
         assert is_equal
     put_back = write_tree(tmp_path / "edited", {**steps[1], "tokens": b"edited"})
-    assert run_json("pull", put_back, *repository)["bytes_received"] < MODEL / 4
+    assert run_json("pull", put_back, "--delete", *repository)["bytes_received"] < MODEL / 4
 
 
 def test_a_killed_reader_of_a_repository_does_not_fetch_its_saved_patch_again(tmp_path):
@@ -292,7 +292,7 @@ def test_a_killed_reader_of_a_repository_does_not_fetch_its_saved_patch_again(tm
     run("repo", "init", tmp_path / "repo")
     for files in (old, new):
         run("push", write_tree(tmp_path / "source", files), "--repo", tmp_path / "repo")
-    command = ("pull", write_tree(tmp_path / "dest", old), "--repo", tmp_path / "repo")
+    command = ("pull", write_tree(tmp_path / "dest", old), "--delete", "--repo", tmp_path / "repo")
     killed = subprocess.run([BINARY, *command], env=os.environ | killed_write(tmp_path, MB), timeout=120)
     assert killed.returncode == -signal.SIGKILL and saved_bytes(tmp_path / "dest") > MB
     again = run_json(*command)
@@ -321,7 +321,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     run("push", sources[2], "--delta=never", server=leader)
     for member in (first, second):
         dest = shutil.copytree(sources[0], tmp_path / f"from-{member.port}")
-        assert run_json("pull", dest, "--at=@newest", server=member)["patches"] == 1
+        assert run_json("pull", dest, "--delete", "--at=@newest", server=member)["patches"] == 1
         run("verify", dest, "--at=@newest", server=leader)
     assert sum(totals("patches_encoded")) == 1
 

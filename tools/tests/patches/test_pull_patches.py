@@ -270,7 +270,7 @@ def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, smal
     run("push", write_tree(source, {"file": old + added}), server=server)
     wait_for_patches(server, 1)
     monkeypatch.setenv("TMPDIR", str(disk))
-    assert "space for the decoded changes" in run_json("pull", dest, server=server)["patch_failure"]
+    assert "space for the decoded changes" in run_json("pull", dest, "--delete", server=server)["patch_failure"]
     assert read_tree(dest) == read_tree(source)
 
 
@@ -317,7 +317,7 @@ def test_round_trips_and_wrong_guesses(server, tmp_path):
     wait_until_cacheable()
 
     def count(dest, mode, patches):
-        done = run_in_lock_step("pull", dest, "--json", server=server)
+        done = run_in_lock_step("pull", dest, "--delete", "--json", server=server)
         result = json.loads(done.stdout)
         assert (result["mode"], result["patches"]) == (mode, patches)
         assert read_tree(dest) == read_tree(source)

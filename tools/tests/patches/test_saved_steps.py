@@ -39,7 +39,7 @@ class Model:
     def pull(self, start, *flags, server=None):
         """Returns the number of patches for a machine that has the release `start`."""
         dest = write_tree(self.work / "dest", release(start))
-        pulled = run_json("pull", dest, *flags, server=server or self.server)
+        pulled = run_json("pull", dest, "--delete", *flags, server=server or self.server)
         run("verify", dest, *flags, server=self.server)
         assert pulled.get("patch_failure") is None
         assert (pulled["bytes_received"] < SIZE // 4) == (pulled["patches"] > 0)

@@ -47,7 +47,7 @@ def test_a_damaged_temporary_file_does_not_reach_the_destination(server, tmp_pat
     run("push", old, "--atomic", server=server)
     run("pull", copy, server=server)
     run("push", new, "--base", old, server=server)
-    size = run_json("pull", shutil.copytree(old, tmp_path / "trial"), server=server)["bytes_received"]
+    size = run_json("pull", shutil.copytree(old, tmp_path / "trial"), "--delete", server=server)["bytes_received"]
     hold = Hold(size * 9 // 10, replies=True)
     command = ("pull", copy, "--at=@newest")
     with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, *command, server=proxy) as pull:
@@ -88,7 +88,7 @@ def test_long_kept_runs_are_checked_side_by_side(server, tmp_path):
         hold.resume()
         code = pull.process.wait(120)
     assert code != 0 and "changed" in pull.stderr.read_text()
-    run("pull", copy, server=server)
+    run("pull", copy, "--delete", server=server)
     assert read_tree(copy) == read_tree(new)
 
 

@@ -21,7 +21,9 @@ def test_only_the_follower_waits(tmp_path):
             gate.touch()
             try:
                 run("push", write_tree(tmp_path / "new", new), "--delta=never", server=server)
-                assert "taken longer" in run_json("pull", tmp_path / "person", server=server)["patch_fallback"]
+                assert (
+                    "taken longer" in run_json("pull", tmp_path / "person", "--delete", server=server)["patch_fallback"]
+                )
             finally:
                 gate.unlink()
             machine.wait_until(lambda: len(machine.lines()) > 1, "the update")

@@ -301,7 +301,7 @@ def mounted_below(server, work):
             (source / folder).chmod((dest / folder).stat().st_mode & 0o7777)
         run("push", source, "--keyspace", "mounts", server=server)
         subprocess.run(
-            [str(BINARY), "pull", str(dest), "--keyspace", "mounts", "--server", server.address],
+            [str(BINARY), "pull", str(dest), "--delete", "--keyspace", "mounts", "--server", server.address],
             check=True,
             capture_output=True,
             env={**os.environ, "LD_PRELOAD": str(library), "SYNCFS_LOG": str(log)},

@@ -95,7 +95,7 @@ def test_an_owner_that_cannot_be_kept_is_reported(server, tmp_path):
     dest = write_tree(tmp_path / "dest", {"file": b"old"})
     os.chown(dest / "file", 1234, 56)
     run("push", write_tree(tmp_path / "source", {"file": b"new"}), server=server)
-    assert "owner 1234" in run_unprivileged("pull", dest, server=server).stderr
+    assert "owner 1234" in run_unprivileged("pull", dest, "--delete", server=server).stderr
     assert (dest / "file").read_bytes() == b"new"
 
 

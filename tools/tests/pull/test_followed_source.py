@@ -82,7 +82,7 @@ def test_the_first_format_of_the_origin_keeps_its_meaning(server, tmp_path, monk
     # The server has never had this epoch.
     origin.write_text(f"default {scan['group_id']}-{'1' * 32} {scan['index']} 0 {'2' * 64}")
     assert "--accept-loss" in run("pull", dest, server=server, codes=(5,)).stderr
-    root = run_json("pull", dest, "--accept-loss", server=server)["root"]
+    root = run_json("pull", dest, "--delete", "--accept-loss", server=server)["root"]
     assert origin.read_text() == f"default {scan['history']} {scan['index']} 0 {root}"
 
 

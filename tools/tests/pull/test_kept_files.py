@@ -1,4 +1,4 @@
-"""A pull into a directory deletes only the unedited files that an earlier pull wrote there."""
+"""A pull into a directory deletes and replaces only the unedited files that an earlier pull wrote there."""
 
 import json
 import random
@@ -101,7 +101,7 @@ def test_only_unedited_files_of_earlier_pulls_are_deleted(site, tmp_path, monkey
 def test_a_pull_without_a_record_lists_the_extra_files_once(site):
     site.push(PAGES)
     history = {f".git/objects/{number}": b"%d" % number for number in range(30)}
-    write_tree(site.dest, PAGES | OWN | history | {"site/0.html": b"outdated"})
+    write_tree(site.dest, PAGES | OWN | history)
     for flags in (["--dry-run"], ["--delete-anyway"]):
         said = run("pull", site.dest, *flags, *site.place, codes=(2,)).stderr
         assert all(text in said for text in (*OWN, "30 files in .git/", "--delete ", "--no-delete "))
@@ -109,16 +109,45 @@ def test_a_pull_without_a_record_lists_the_extra_files_once(site):
     assert site.files() == PAGES | OWN | history
 
 
-def test_files_in_the_way_stay_and_edits_of_pulled_files_are_undone(site):
+@pytest.mark.parametrize("flag", ["--delete", "--no-delete"])
+def test_a_pull_without_a_record_replaces_a_file_only_if_asked(site, flag):
+    site.push(PAGES)
+    held = PAGES | {"site/0.html": b"outdated, or an edit"}
+    write_tree(site.dest, held)
+    for flags in (["--dry-run"], [], ["--delete-anyway"]):
+        [skipped] = site.pull(*flags, code=2)["skipped"]
+        assert skipped["path"] == "site/0.html" and flag in skipped["reason"]
+    assert site.files() == held
+    site.pull(flag)
+    assert site.files() == PAGES
+
+
+def test_an_edit_stays_through_later_versions_until_it_is_moved_away(site):
+    site.push(PAGES)
+    site.pull()
+    edit = {"site/0.html": b"my edit"}
+    write_tree(site.dest, edit)
+    for text in (b"second", b"third"):
+        new = PAGES | {"site/0.html": text, "site/1.html": text}
+        site.push(new)
+        assert "site/0.html: it was edited" in run("pull", site.dest, *site.place, codes=(2,)).stderr
+        assert site.files() == new | edit
+    (site.dest / "site/0.html").rename(site.work / "saved")
+    site.pull()
+    assert site.files() == new
+
+
+def test_files_in_the_way_and_edits_stay(site):
     site.push(PAGES | {"folder/page": b"page"})
     site.pull()
     own = {"file": b"my file", "name": b"my name", "folder/upload": b"my upload", "same": b"same"}
-    write_tree(site.dest, own | {"site/0.html": b"edited"})
+    own["site/0.html"] = b"edited"
+    write_tree(site.dest, own)
     new = PAGES | {"file": b"new", "name/page": b"new", "folder": b"new", "same": b"same"}
     site.push(new)
     for flags in (["--dry-run"], [], ["--no-delete"]):
         skipped = {entry["path"] for entry in site.pull(*flags, code=2)["skipped"]}
-        assert skipped - {"name/"} == {"file", "folder", "name/page"}
+        assert skipped - {"name/"} == {"file", "folder", "name/page", "site/0.html"}
     assert site.files() == PAGES | own
     site.pull("--delete")
     assert site.files() == new
@@ -158,8 +187,8 @@ def test_each_part_gets_its_own_record(site):
     parts = {"a/page": b"a", "a/same": b"1", "b/page": b"b", "b/same": b"2"}
     site.push(parts)
     write_tree(site.dest, parts | {"a/page": b"outdated", "b/page": b"outdated"})
-    site.pull("--path=a")
-    site.pull("--path=b")
+    site.pull("--path=a", "--no-delete")
+    site.pull("--path=b", "--no-delete")
     assert site.files() == parts
 
 

@@ -71,7 +71,7 @@ def test_a_stalled_first_pull_keeps_writing_lines(server, source, tmp_path, ofte
 
 def test_an_update_by_comparison_has_an_estimated_total(server, source, tmp_path, often):
     write_tree(tmp_path / "dest", NEW)
-    command = ("pull", tmp_path / "dest", NEWEST, *SMALL_MESSAGES)
+    command = ("pull", tmp_path / "dest", "--delete", NEWEST, *SMALL_MESSAGES)
     with held(tmp_path, server, *command, after=1_000_000, replies=True) as pull:
         wait_for_line(pull, rf"receiving: \S+ [kM]B of about [12]\.\d MB{STALLED}")
     assert read_tree(tmp_path / "dest") == OLD

@@ -166,7 +166,7 @@ def test_an_edit_before_the_stamp_is_taken_is_found(copy, replaces):
     edited = copy.file.read_bytes()
     assert edited != NEW
     assert crc32c(edited[:200]) == crc32c(NEW[:200])
-    assert copy.pull("--dry-run", codes=None)["entries_changed"] == 1
+    assert copy.pull("--dry-run", "--delete", codes=None)["entries_changed"] == 1
     assert copy.count("fingerprint") == 1, "the stamp was the remembered one"
     copy.run("push", copy.dest)
     assert run("get", "d/large", server=copy.server, text=False).stdout == edited
@@ -179,7 +179,8 @@ def test_an_edit_with_a_restored_mtime_is_undone(copy):
     with copy.file.open("r+b") as file:
         file.write(NEW)
     os.utime(copy.file, ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert copy.pull()["entries_changed"] == 1
+    assert copy.pull(codes=(2,))["entries_skipped"] == 1
+    assert copy.pull("--delete")["entries_changed"] == 1
     assert copy.file.read_bytes() == OLD
 
 
@@ -188,7 +189,7 @@ def test_a_pull_recovers_from_wrong_remembered_pieces(copy):
     copy.pull()
     swap_remembered_digests(copy.work, copy.file)
     copy.push(NEW)
-    assert "patch_failure" in copy.pull(), "the pull hashed the file instead of believing the cache"
+    assert "patch_failure" in copy.pull("--delete"), "the pull hashed the file instead of believing the cache"
     assert copy.file.read_bytes() == NEW
     assert copy.pull()["mode"] == "equal"
 
@@ -209,7 +210,7 @@ def test_a_wrong_copy_never_gets_the_name(copy, race, flags):
     else:
         assert race == "edit" and "d/large" in done.stderr
         assert file.read_bytes()[1000:] == OLD[1000:]
-    copy.pull(*flags)
+    copy.pull(*(flags or ["--delete"]))
     assert file.read_bytes() == NEW
 
 

@@ -159,7 +159,7 @@ def test_a_log_that_grew_stays_until_its_new_name_can_be_written(server, tmp_pat
     assert {"app.log", name} <= skipped
     assert read(dest) == old
     shutil.rmtree(dest / name)
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     assert read(dest) == new
 
 
@@ -207,5 +207,5 @@ def test_a_cycle_that_exceeds_one_log_entry(server, tmp_path):
     run("push", source, server=server)
     rotated = {f"{n}": b"%d" % ((n + 1) % count) for n in range(count)}
     assert len(run_json("push", write_tree(source, rotated), server=server)["compared_at"]) == 1
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     assert read(dest) == rotated

@@ -70,7 +70,7 @@ def test_a_pull_that_would_keep_the_log_changes_nothing(server, source, dest, su
         assert log.name in run("pull", dest, *flags, *dry_run, server=server, codes=(5,)).stderr
     assert read_tree(dest) == before
     log.unlink()
-    run("pull", dest, *flags, server=server)
+    run("pull", dest, *flags, *([] if "--no-delete" in flags else ["--delete"]), server=server)
     assert count_rows(dest / "notes.db") == ROWS
 
 

@@ -61,7 +61,7 @@ def test_exceptions_select_the_files_that_git_selects(server, tmp_path, lines):
 
     run("push", source, server=server)
     local = dict.fromkeys(FILES, b"local")
-    run("pull", write_tree(tmp_path / "copy", local), "--exclude-from", patterns, server=server)
+    run("pull", write_tree(tmp_path / "copy", local), "--delete", "--exclude-from", patterns, server=server)
     assert read_tree(tmp_path / "copy") == local | included
     run("verify", tmp_path / "copy", "--exclude-from", patterns, server=server)
 

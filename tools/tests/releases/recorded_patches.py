@@ -47,7 +47,7 @@ def record(folder, work):
 
 
 def update(work, *source, server=None):
-    pulled = run_json("pull", work / "dest", *source, server=server)
+    pulled = run_json("pull", work / "dest", "--delete", *source, server=server)
     bundle = (work / "dest/app.js.gz").read_bytes()
     assert gzip.decompress(bundle) == text(3)
     assert (pulled["patches"], pulled.get("patch_failure")) == (2, None)

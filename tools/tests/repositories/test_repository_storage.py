@@ -52,7 +52,7 @@ def check_ranges(source, url, proxy, *flags):
         file.seek(1_000_000)
         file.write(b"edited")
     proxy.arm()
-    run("pull", copy, "--repo", url, *flags)
+    run("pull", copy, "--delete", "--repo", url, *flags)
     assert read_tree(copy) == read_tree(source)
     assert any(not each.headers.get("Range", "bytes=0-").startswith("bytes=0-") for each in proxy.requests)
 

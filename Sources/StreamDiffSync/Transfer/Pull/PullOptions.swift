@@ -5,7 +5,8 @@ public struct PullOptions: Sendable {
   /// What happens to entries that only the destination has. In a directory, this concerns only the files that an earlier
   /// pull wrote and that nobody has edited, unless `deletesOtherFiles` is set.
   public var deletions: SyncOptions.Deletions
-  /// Makes a directory equal to the keyspace, as `--delete` does: the pull also deletes and replaces files that no pull wrote.
+  /// Makes a directory equal to the keyspace, as `--delete` does: the pull also deletes and replaces files that no pull wrote,
+  /// or that were edited.
   public var deletesOtherFiles: Bool = false
   /// Pulls from a source that was restored to an older state, or that holds the remains of an unfinished push.
   public var acceptsLoss: Bool = false

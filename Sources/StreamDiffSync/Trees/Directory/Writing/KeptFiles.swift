@@ -2,8 +2,9 @@ import StreamDiffCore
 
 /// Decides which entries of a directory a pull neither deletes nor replaces.
 ///
-/// By default, a pull deletes only what its record lists with the present content. It replaces the keyspace's files even if
-/// they were edited, but no file that it knows to be somebody else's.
+/// By default, a pull deletes and replaces only what its record lists with the present content, because any other file may be
+/// the only copy. Two kinds of pull replace more. A follower, which nobody watches, undoes edits of the keyspace's files. And
+/// while no record exists, both a follower and `--no-delete` take the directory for an older copy.
 struct KeptFiles: Sendable {
   typealias Origin = RecordedFiles.Origin
 
@@ -11,6 +12,10 @@ struct KeptFiles: Sendable {
   static let fileInTheWay: String = "a file that stays has this name"
   private static let foreignReason: String =
     "a file that no pull wrote has this name; move it away, or let --delete remove all such files"
+  private static let editedReason: String =
+    "it was edited since the last pull; move it away, or let --delete undo all edits"
+  private static let unrecordedReason: String =
+    "it has other content, and no record says that a pull wrote it; move it away, or let --delete or --no-delete replace it"
 
   /// Whether the record lists all that earlier pulls have written.
   let isRecorded: Bool
@@ -127,12 +132,20 @@ struct KeptFiles: Sendable {
       let keepsUnread = rules.keepsOthers || rules.keepsForeignFiles
       return busy.contains(file) || keepsUnread && unread.contains(file) ? Self.fileInTheWay : nil
     }
-    guard protectsForeignFiles, !irregular.isEmpty || !unread.isEmpty else { return nil }
+    guard rules.keepsForeignFiles, !irregular.isEmpty || !unread.isEmpty else { return nil }
     guard let present = present() else {
-      return unread.contains(path) && isForeign(path) ? Self.foreignReason : nil
+      return unread.contains(path) && isForeign(path) ? reasonToKeep(.foreign) : nil
     }
-    let isLost = origin(of: path, holding: present) == .foreign && present.record.content != record.content
-    return isLost ? Self.foreignReason : nil
+    return present.record.content == record.content ? nil : reasonToKeep(origin(of: path, holding: present))
+  }
+
+  private func reasonToKeep(_ origin: Origin) -> String? {
+    switch origin {
+    case .foreign where protectsForeignFiles: Self.foreignReason
+    case .foreign where !rules.follows && !rules.keepsOthers: Self.unrecordedReason
+    case .edited where !rules.follows: Self.editedReason
+    default: nil
+    }
   }
 
   // MARK: The record
