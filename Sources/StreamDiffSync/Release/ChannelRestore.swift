@@ -2,6 +2,13 @@ package import StreamDiffCore
 import StreamDiffWire
 
 /// Brings channels back from a backup, with one release for each. It makes every check before the first of them.
+///
+/// It merges each channel's withdrawals into the ledger. It copies no marks, moves or rollouts, because they describe
+/// version numbers that the new versions do not have.
+///
+/// Content counts as withdrawn if the channel's moves show a rollback past it, or if the channel was removed and
+/// created again after the backup, and has not named it since. The deletion guard judges a missing channel only if the
+/// keyspace retains none of the backup's versions, because the channels of one backup need not resemble each other.
 package struct ChannelRestore {
   /// The release of one channel.
   package struct Step: Sendable {

@@ -3,6 +3,10 @@ import Glibc
 import StreamDiffCore
 
 /// Makes a second tree with the content of a first: it creates the directories again, and hard-links all other entries.
+///
+/// The file system must therefore support hard links. A pull copies a file whose mode changes, and a renamed one unless
+/// it has at least 64 MiB and its name is new. Trees have mode 755 whatever the umask, so the mode of DEST restricts
+/// access. If DEST has the set-group-id bit, all that a pull creates gets its group.
 struct TreeLinker {
   /// Is called right after each link, with the status that the file had right before it.
   typealias LinkObserver = (stat) -> Void
