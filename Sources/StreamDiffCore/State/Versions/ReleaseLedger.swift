@@ -3,9 +3,9 @@
 /// It names content by its root, so it stays true when a version is forgotten or gets another number. Servers, snapshots,
 /// exports and repositories store the same encoding.
 ///
-/// The server refuses no move. A release reads the ledger with its channel, and refuses withdrawn content itself, so
-/// `rollback --to` and `--move` can still name such content. Removing a channel withdraws nothing and clears nothing. A
-/// candidate that the group has dropped by itself is not recorded.
+/// The server refuses no move. A release reads the ledger with its channel, and refuses withdrawn content itself. A
+/// command that names the version, such as `rollback --to`, can still move a channel there. Removing a channel
+/// withdraws nothing and clears nothing. A candidate that the group has dropped by itself is not recorded.
 package struct ReleaseLedger: Hashable, Sendable {
   /// Content that a person has rolled back from a channel, and that the channel has not named since.
   package struct Withdrawal: Hashable, Sendable {

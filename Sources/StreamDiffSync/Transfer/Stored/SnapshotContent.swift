@@ -4,8 +4,8 @@ import StreamDiffWire
 /// One version of a keyspace in a snapshot, as the source of a push. It has only the Merkle tree, and fetches the records and
 /// values that a session asks for. So only what differs travels, and nothing is stored. Calls block.
 ///
-/// A damaged value shows only when the push needs it. A keyspace with versions then stays as it was, and any other may
-/// be partly restored.
+/// A damaged value shows only when the push needs it. A keyspace with versions then stays as it was. For any other,
+/// `snapshot rollback` reads the differing values before its first write.
 final class SnapshotContent: BackupContent {
   /// Keeps a request far below the size of a message.
   private static let keyBytesPerCall: Int = 1 << 20

@@ -10,8 +10,7 @@ import StreamDiffCore
 ///
 /// Such an edit lives on in later versions, until `verify` finds it or `pull --checksum` repairs it. On NFS, the gap
 /// grows by as much as the server's clock is behind, and a clock that is ahead makes the next build read the files
-/// again. For an archive, the gap lasts from the scan of the next tree to the end of its download. Any edit after that
-/// scan reaches the version that is being built, which shares the file.
+/// again. An edit after the scan of the next tree reaches the version that is being built, which shares the file.
 struct NameChanges: Sendable {
   /// The changes of one inode.
   private struct Series {
