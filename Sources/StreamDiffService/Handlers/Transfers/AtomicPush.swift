@@ -8,6 +8,10 @@ import Synchronization
 ///
 /// The receiving session uses it as its sink, which publishes at the last seal, and as its transport, which adds the
 /// draft's state to the hello and the version to the seal result.
+///
+/// A source that equals the newest version adds none. The server does not begin to publish for a client that was
+/// interrupted, even if it has all the data. A later push with the same content, filters and deletion flags continues
+/// the draft, and any other discards it.
 final class AtomicPush: Sendable {
   private struct State {
     var start = DraftContent.fresh

@@ -2,6 +2,10 @@ import Glibc
 import StreamDiffCore
 
 /// Where a transfer remembers the digests of a directory's files, so that the next one reads only those that changed.
+///
+/// The cache is off for a tree that contains it, so push a home directory with `--exclude /.cache/`. A pull trusts it
+/// even on tmpfs and overlayfs, where a write through a memory mapping leaves no trace. Only `--checksum` undoes such a
+/// write.
 public struct ScanCache: Sendable {
   /// Whether a scan sees an entry, by its path and its status. It may block.
   typealias Screen = @Sendable ([UInt8], stat) -> Bool

@@ -5,6 +5,9 @@ import StreamDiffCore
 /// By default, a pull deletes and replaces only what its record lists with the present content, because any other file may be
 /// the only copy. Two kinds of pull replace more. A follower, which nobody watches, undoes edits of the keyspace's files. And
 /// while no record exists, both a follower and `--no-delete` take the directory for an older copy.
+///
+/// Even those replace nothing if the keyspace lacks over half of the files and has none of the others with the same
+/// content, because that suggests a mistaken destination.
 struct KeptFiles: Sendable {
   typealias Origin = RecordedFiles.Origin
 
