@@ -7,9 +7,9 @@ import CZstd
 /// 2 % of the ratio.
 public struct FrameParameters: Hashable, Sendable {
   public let level: Int32
-  /// How far back a frame can refer, as a power of two. Doubling it costs 512 KiB on both sides, and gains 5 to 6 % on
-  /// trees of similar files (botocore at levels 6 to 12), 0 to 2 % elsewhere. This is worth it for the slower levels,
-  /// which slow links use.
+  /// How far back a frame can refer, as a power of two. Doubling it costs 512 KiB on both sides, and gains 4 to 6 % on
+  /// trees of similar files (botocore at levels 2 to 12), 0 to 2 % elsewhere. Level 1 and those below keep the smaller
+  /// window, because every stream must be able to have them at once.
   public let windowLog: Int32
   /// The size of a block. zstd buffers two blocks and the matches of one. Chunks are rarely longer than a block.
   public let blockBytes: Int32
@@ -17,7 +17,7 @@ public struct FrameParameters: Hashable, Sendable {
   /// The parameters of a level while there is enough memory.
   /// - Parameter level: clamped to `levels`; 0 counts as 3, as in zstd.
   public init(level: Int32) {
-    self.init(level: level, windowLog: level <= 3 ? 19 : 20, blockBytes: 64 << 10)
+    self.init(level: level, windowLog: level == 0 || level > 1 ? 20 : 19, blockBytes: 64 << 10)
   }
 
   /// The smallest parameters: half the memory of level 1, and a ratio that is about 4 % lower.
