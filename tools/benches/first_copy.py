@@ -4,6 +4,9 @@
 `-z` for JSON, followed by `sync`. Each run has a new server, starts when that server is idle, and ends with a
 comparison of the copy. A cell has the median of alternating runs: seconds (CPU seconds of both ends).
 
+A server encodes the shared copy of the JSON shortly after the `publish`. So the first machine comes at once in one
+run, and after that encoding in another.
+
   large   400 MB of random bytes in 20 files
   small   the same in 20,000 files
   json    botocore 1.44.5, 127 MB
@@ -17,6 +20,7 @@ import contextlib
 import functools
 import os
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -47,6 +51,8 @@ PEERS: dict[str, Peer] = {
     "daemon": rsync_daemon,
 }
 RANDOM_BYTES = 400_000_000
+# By then a server has begun to encode the shared copy, so `settle` waits for its end.
+PREPARATION_SECONDS = 2
 
 
 @contextlib.contextmanager
@@ -69,15 +75,22 @@ def timed(server_pid: int, client: Callable[[], object]) -> Cost:
     return measure(client, lambda: precise_cpu(server_pid))
 
 
-def publish_and_deploy(tree: Path, binary: Path, lab: Lab, work: Path) -> Costs:
+def publish_and_deploy(tree: Path, binary: Path, lab: Lab, work: Path, pause: float = 0) -> Costs:
     with Pipeline(work, (tree, tree), lab, 1, binary) as pipeline:
         pipeline.serve()
         pid, dest = pipeline.server.process.pid, pipeline.dests[0]
         publisher, machine = pipeline.prefix("client"), pipeline.prefix("follower", dest.name)
         published = timed(pid, lambda: pipeline.run(publisher, "publish", tree, KEYSPACE))
+        time.sleep(pause)
         deployed = timed(pid, lambda: pipeline.run(machine, "deploy", KEYSPACE, dest, "--once"))
     require_equal(tree, dest / "current")
     return [published, deployed]
+
+
+def deploy_at_once_and_later(tree: Path, binary: Path, lab: Lab, work: Path) -> Costs:
+    with workspace() as other:
+        _, later = publish_and_deploy(tree, binary, lab, other, PREPARATION_SECONDS)
+    return [*publish_and_deploy(tree, binary, lab, work), later]
 
 
 def push_and_pull(tree: Path, binary: Path, lab: Lab, work: Path) -> Costs:
@@ -135,17 +148,23 @@ def random_files(work: Path, count: int) -> Path:
     return write_random_files(work / "files", count, RANDOM_BYTES // count)
 
 
-def link_part(work: Path) -> Part:
-    part = copy_part(json_tree(work)[1], {"`publish`": None, "`deploy` at 100 Mbit/s": 0.9}, "-az")
-    return part._replace(new_lab=distant_link, peer="daemon")
+def json_part(work: Path, publish_target: float | None, deploy_target: float) -> Part:
+    targets = {"`publish`": publish_target, "`deploy` at once": deploy_target, "`deploy` later": deploy_target}
+    part = copy_part(json_tree(work)[1], targets, "-az", deploy_at_once_and_later)
+
+    def rsync(start_peer: Peer, lab: Lab, work: Path) -> Costs:
+        sent, fetched = part.rsync(start_peer, lab, work)
+        return [sent, fetched, fetched]
+
+    return part._replace(rsync=rsync)
 
 
 PARTS: dict[str, Callable[[Path], Part]] = {
     "large": lambda work: copy_part(random_files(work, 20), {"`publish`": 0.9, "`deploy`": 0.6}),
     "small": lambda work: copy_part(random_files(work, 20_000), {"`publish`": 0.8, "`deploy`": 0.5}),
-    "json": lambda work: copy_part(json_tree(work)[1], {"`publish`": 0.7, "`deploy`": 0.45}, "-az"),
+    "json": lambda work: json_part(work, 0.7, 0.45),
     "plain": lambda work: copy_part(random_files(work, 20), {"`push`": 0.7, "`pull`": 0.55}, ours=push_and_pull),
-    "link": link_part,
+    "link": lambda work: json_part(work, None, 0.9)._replace(new_lab=distant_link, peer="daemon"),
     "update": lambda _: Part({"both hops": 0.5}, update, update_with_rsync),
 }
 
