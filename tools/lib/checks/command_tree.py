@@ -39,6 +39,12 @@ class Command:
     def name(self) -> str:
         return " ".join(self.path)
 
+    @property
+    def takes_name(self) -> bool:
+        """Whether an operand is the NAME of `publish`. Tags, settings and certificates have names too."""
+        operands = [each for each in self.arguments if not each.flags]
+        return any(each.value.startswith("name") and "keyspace" in each.help for each in operands)
+
     def walk(self) -> Iterator["Command"]:
         yield self
         for subcommand in self.subcommands:

@@ -10,7 +10,7 @@ from command_tree import Command, command_tree
 
 # The parts of a line that the shell handles: the end of the command, and words that are quoted or computed.
 END = re.compile(r"\s(?:\||&|\d?>|<\s|<<|#)|[;)]")
-OPAQUE = re.compile(r"""(?:'[^']*'|"[^"]*"|[$<]\(.*?\))""")
+OPAQUE = re.compile(r"""(?:'[^']*(?:'|$)|"[^"]*"|[$<]\(.*?\))""")
 UNLISTED_FLAGS = {"--help-hidden", "--generate-completion-script"}
 
 
@@ -75,6 +75,5 @@ def _operand_faults(command: Command, operands: list[str], given: set[str]) -> I
     if len(operands) < sum(not each.is_optional for each in declared):
         yield f"`{command.name}` needs more operands"
     if command.path[0] in ("version", "rollout") and not given & {"--in", "--keyspace"}:
-        takes_name = bool(declared) and declared[0].value.startswith("name")
-        if not takes_name or len(operands) < len(declared):
+        if not command.takes_name or len(operands) < len(declared):
             yield "it names no keyspace"

@@ -107,9 +107,7 @@ def _listed(page: str, title: str) -> set[str]:
 def _named_commands() -> str:
     as_argument, as_option = [], []
     for command in command_tree().walk():
-        if command.name == "invite" or command.path[:1] == ("certs",):
-            continue  # Their NAME is part of a certificate.
-        if any(not each.flags and each.value.lower().startswith("name") for each in command.arguments):
+        if command.takes_name and command.name != "invite":  # It needs no token.
             as_argument.append(f"`{command.name}`")
         elif any("--in" in each.flags for each in command.arguments):
             as_option.append(f"`{command.name}`")

@@ -54,7 +54,7 @@ def flags_in(text):
 def test_every_declared_metric_is_listed(sources, metrics):
     """test_metrics.py also compares the page with what real servers export."""
     names = re.findall(r'\.(?:counter|gauge|histogram)\(\s*"(\w+)', sources)
-    assert len(names) == len(re.findall(r"(?m)^\| `\w+` \|", metrics)) > 100
+    assert len(names) == len(re.findall(r"(?m)^\| `\w+` \| (?:counter|gauge|histogram) ", metrics)) > 100
     assert [name for name in names if name not in metrics] == []
 
 
