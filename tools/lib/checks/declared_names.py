@@ -42,12 +42,12 @@ def json_fields(sources: Sources) -> set[str]:
     for path, text in sources.items():
         if path.startswith(("StreamDiffSync/Trees", "StreamDiffStores", "StreamDiffRepository")) or "Tracing" in path:
             continue
-        if re.search(r"\bJSON\b|\bjsonMembers\b", text):
+        if "jsonMembers" in text or ("JSON" in text and re.search(r"\bJSON\b", text)):
             fields.update(re.findall(r'(?<![\w\])>])\(\s*"([a-z]\w+)",(?!\s*"\w+"\))', text))
             fields.update(re.findall(r'\\"([a-z]\w+)\\":', text))
-        for _, arguments in calls(text, r"\bStatusRow"):
+        for _, arguments in calls(text, r"\bStatusRow") if "StatusRow(" in text else ():
             fields.update(re.findall(r'"(\w+)": ', arguments[-1]))
-        fields.update(re.findall(r'\breport\.table\("(\w+)"', text))
+        fields.update(re.findall(r'report\.table\("(\w+)"', text))
     return fields - NOT_FIELDS
 
 
@@ -60,10 +60,11 @@ def possible_fields(sources: Sources) -> set[str]:
 def variables(sources: Sources) -> set[str]:
     """Those that the program reads, and those that it gives to commands and hooks."""
     text = "\n".join(sources.values())
-    names = set(re.findall(r"\bSTREAMDIFF_[A-Z0-9_]*[A-Z0-9]\b", " ".join(STRING.findall(text))))
+    literals = [literal for each in sources.values() if "STREAMDIFF_" in each for literal in STRING.findall(each)]
+    names = set(re.findall(r"\bSTREAMDIFF_[A-Z0-9_]*[A-Z0-9]\b", " ".join(literals)))
     names.update(re.findall(r'"((?:AWS|XDG|CURL|SSL_CERT)_[A-Z_]*[A-Z]|[a-z]+_proxy|HTTP_PROXY)"', text))
-    names.update(re.findall(r'(?:\bgetenv\(|\bvariable\(|\babsolutePath\(in: )"([A-Z_0-9]+)"', text))
-    names.update(name.upper() for name in re.findall(r'\bvalue\("(aws_\w+)"', text))
+    names.update(re.findall(r'(?:getenv\(|variable\(|absolutePath\(in: )"([A-Z_0-9]+)"', text))
+    names.update(name.upper() for name in re.findall(r'value\("(aws_\w+)"', text))
     if "AWS_ENDPOINT_URL_\\(" in text:
         names.update(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL_STS"])
     for hooks in (each for each in sources.values() if '{ "STREAMDIFF_" + $0 }' in each):
@@ -76,7 +77,7 @@ def variables(sources: Sources) -> set[str]:
 
 def exit_codes(sources: Sources) -> set[str]:
     """Those of `Exit`, of wrong usage, and of the signals that end a command."""
-    own = re.findall(r"\bExitCode\((\d+)\)", "\n".join(sources.values()))
+    own = re.findall(r"ExitCode\((\d+)\)", "\n".join(sources.values()))
     return {"0", "64", "129", "130", "141", "143", *own}
 
 
