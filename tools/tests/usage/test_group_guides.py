@@ -48,6 +48,9 @@ class Reader:
         before, *parts = PROMPT.split("".join(blocks))
         assert not before
         for prompt, command, shown in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
+            if "1 of 1 machine" in shown:
+                # The machine has found its server again before a person can type the command.
+                self.wait(prompt, "streamdiff rollout wait stable --count 1 --in shop --timeout 10s")
             printed = self.type(prompt, GROUP_ID.sub(lambda found: self.real_ids[found[0]], command))
             assert not shown or matches(shown, printed), f"{command}\n{shown}--- but it prints:\n{printed}"
             self.real_ids |= dict(zip(GROUP_ID.findall(shown), GROUP_ID.findall(printed), strict=False))
@@ -149,13 +152,13 @@ def test_a_machine_follows_a_failover_a_failback_and_an_undone_failover() -> Non
 
         reader.settle(leader=1)
         # The machine's token is older than the standby, so it has to learn that address.
-        reader.wait("web-1", "grep -rq west.example.com /var/lib/streamdiff* /srv/shop")
+        reader.wait("web-1", "grep -rq west.example.com /var/lib")
         reader.type("east-*", "kill -9 $(cat /run/streamdiff.service.pid)")
         reader.follow("Fail over")
         reader.wait("web-1", "grep Hotfix /srv/shop/current/index.html")
 
         reader.type("east-*", "systemctl start streamdiff")
-        reader.wait("east-*", f"grep 'is fenced' {LOG}")
+        reader.wait("east-*", f"grep 'is fenced.*lacks' {LOG}")
         reader.follow("When the east returns")
         reader.follow("Fail back")
         reader.wait("web-1", "grep Summer /srv/shop/current/index.html")
