@@ -4,8 +4,8 @@ private import DequeModule
 /// proxy and relay.
 ///
 /// Bytes that wait for their acknowledgement count against the network, unless the receiver reports that it is busy
-/// with them. Some kernels count nothing, so a session begins compressed, and stops only when a receiver on the same
-/// host has kept up.
+/// with them. Some kernels report no statistics, so a session begins compressed. It turns compression off only when a
+/// receiver on the same host has kept up.
 struct FarEnd: Sendable {
   /// Intervals whose bytes are kept apart until they are acknowledged. Later ones are added to the last.
   private static let maximumIntervals: Int = 256

@@ -3,8 +3,9 @@
 /// Frames that are encoded and have not arrived keep the link busy for a while. A frame may take a part of that time. If a
 /// level is too slow, the backlog shrinks, and the level falls before the link runs dry.
 ///
-/// It never goes below the usual level, because the machines get the same patch. The receiver does not acknowledge a
-/// patch while it arrives, so a relay on the sender's own host can hide a slow link.
+/// It never chooses a level below the usual one, because the machines get the same patch. `--level-min`, `--level-max`
+/// and `--policy fixed` override its choice. The receiver does not acknowledge a patch while it arrives, so a relay on
+/// the sender's own host can hide a slow link.
 struct PatchLevelRule: Sendable {
   /// The levels between these gain too little to be worth a step.
   private static let levels: [Int32] = [6, 9, 12, 15, 17, 19]

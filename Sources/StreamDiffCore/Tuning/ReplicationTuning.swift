@@ -1,8 +1,9 @@
 extension TuningTable {
   /// The settings with which a leader sends appends to `peer`.
   ///
-  /// A server-wide `rate-max` protects commits from transfers, so it must not slow the commits themselves. Only one that is
-  /// set for this peer applies.
+  /// A server-wide `rate-max` protects commits from transfers, so it must not slow the commits themselves. Only one
+  /// that is set for this peer applies. Settings for a peer apply only if the group knows that member by its IP
+  /// address.
   package func replicationSettings(for peer: TuningPeer?) -> AdaptationSettings {
     var result = settings(for: peer)
     let isCapped = peer != nil && settings(setFor: peer).contains { $0.name == Tunable.rateMax.rawValue }

@@ -12,8 +12,9 @@ import StreamDiffSync
 ///             3                              a swap may refer to everything before
 ///
 /// A prune that leaves the head unchanged deletes only objects of earlier generations, so uploads stay usable exactly
-/// as long as the head does. Only whole packs are reused, so that a value which has left the source is never published.
-/// Every pack starts with random bytes, so no other writer can refer to it.
+/// as long as the head does. Every pack starts with random bytes, so no other writer can refer to it. Only whole packs
+/// are reused, so that a value which has left the source is never published. After scattered changes, a resumed backup
+/// therefore uploads most of its data again.
 package final class UploadJournal {
   private enum Kind: Int { case start, object, pack, swap }
 

@@ -1,6 +1,10 @@
 package import StreamDiffCore
 
 /// What a repository remembers beyond its head, as of one head. It performs no I/O.
+///
+/// StreamDiff 0.9.0 writes no ledger. A later writer learns from the head at most the last two moves that 0.9.0 has
+/// made of each channel, and no key that only 0.9.0 has used. If only 0.9.0 has ever set tags, nothing records that
+/// `stable` was removed, and a pull then takes the newest version.
 package struct HeadLedger: Hashable, Sendable {
   /// A version that a tag has named.
   struct Stop: Hashable, Sendable {

@@ -8,6 +8,9 @@ import StreamDiffCore
 ///     hint      the receiver's hint
 ///     decision  an observation, and what the controller decided after it; for a patch, nothing about chunks
 ///     report    in a receiver's trace, how the sender says that it sends; at time 0 a session begins
+///
+/// `codec` and `level` are the controller's choice, and `used_codec` and `used_level` are what the data got. They
+/// differ while a server is short of memory for compressors. The lines of a patch have `patch` as their `used_codec`.
 extension TraceLine {
   /// Why a line was refused.
   package struct Problem: Error, CustomStringConvertible {

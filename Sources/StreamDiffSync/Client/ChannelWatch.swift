@@ -73,7 +73,8 @@ extension KeyspaceVersions {
 /// Reports each move of a channel as collapsed updates with the entries that differ. For a directory, those are the records.
 ///
 /// To resume, it finds the earlier version by the indexes of the channel's recorded moves, so the watch of a tag that
-/// has never moved cannot be resumed.
+/// has never moved cannot be resumed. Neither can one from before the oldest recorded move, or from a version that is
+/// no longer retained.
 private struct ChannelWatch: Sendable {
   /// The values that are fetched at once, and sent in one update.
   private static let window: Int = 16

@@ -3,6 +3,8 @@ import Glibc
 import StreamDiffCore
 
 /// A file that appears at its path complete, or not at all. Only its owner can read it at first.
+///
+/// Without `O_TMPFILE`, as on NFS, a killed process leaves a file `.streamdiff-*.part`, which is safe to delete.
 final class PendingFile: Sendable {
   /// O_TMPFILE, which Swift does not import.
   static let unnamed = 0o20_000_000 | O_DIRECTORY

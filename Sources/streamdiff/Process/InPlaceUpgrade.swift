@@ -12,6 +12,9 @@ import StreamDiffTransport
 /// finish, hands over its leadership, drains, and executes the binary. Its ports stay open, so up to
 /// `net.core.somaxconn` new connections wait in the kernel. As in a restart, the hooks run, counters begin at zero, and
 /// snapshot leases end.
+///
+/// A flag that the new binary lacks makes the probe fail, so the operator must remove it and restart the server.
+/// SIGTERM during an upgrade stops the server, and a second SIGUSR2 may be ignored.
 struct InPlaceUpgrade {
   /// What `serve --probe` prints before its version. Exit code 0 alone would let any program pass.
   static let probeAnswer = "probe ok version="

@@ -1,5 +1,8 @@
 /// Steers a connection that sends bulk data, whatever its calls are. It chooses the congestion control, keeps the connection's
 /// queue in the network short, and finds the settings of the two hosts that hold it back.
+///
+/// After a sharp rise in the round-trip time, TCP can take about 10 s to fill the link again. BBR slows down more than
+/// cubic meanwhile.
 package struct ConnectionController: Sendable {
   package struct Decision: Hashable, Sendable {
     /// The congestion control to change to; `nil` for no change.

@@ -114,6 +114,8 @@ package struct MemberKeys: Hashable, Sendable {
 }
 
 /// The keys that a member refuses.
+///
+/// Backups do not hold the bars, so a restored group has none.
 package struct KeyBars: Hashable, Sendable {
   package let keys: Set<KeyID>
   /// The members in the state from which `keys` come.

@@ -3,7 +3,8 @@
 ///
 /// A quick patch has 7 to 15 % more bytes, and takes about a third of the time. It needs a waiting push or receiver, a
 /// small fleet, and fast links to all machines and to a pushing client. A member assumes that each other member serves
-/// as many machines as it does. Patches for repositories and mirrors are never quick.
+/// as many machines as it does. Patches for repositories and mirrors are never quick, and `--delta always` also asks
+/// for a small one.
 package struct PatchAudience: Sendable {
   /// So many receivers are a large fleet, in which the bytes count more than the encoder's time.
   package static let largeFleet: Int = 8

@@ -1,4 +1,6 @@
 /// One way in which the paths of a deleted file and of its successor are related: they have the same key.
+///
+/// No rule tells every hash from a word, so a release also accepts the looser kinds `version` and `place`.
 enum PathKinship: Hashable, Sendable {
   case stem(PathStem)
   /// Also ignores the letters of a version: `app-2.0rc1`, `app-2.0-SNAPSHOT`, `tzdata2025a`.

@@ -11,7 +11,8 @@ import Synchronization
 ///
 /// A source that equals the newest version adds none. The server does not begin to publish for a client that was
 /// interrupted, even if it has all the data. A later push with the same content, filters and deletion flags continues
-/// the draft, and any other discards it.
+/// the draft, and any other discards it. The draft of an `EarlyPush` has no root yet, so the next early push continues
+/// it even with other content.
 final class AtomicPush: Sendable {
   private struct State {
     var start = DraftContent.fresh

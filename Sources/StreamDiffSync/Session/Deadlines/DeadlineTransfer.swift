@@ -9,13 +9,12 @@ import Synchronization
 /// are due by its clock count as absent from the source from then on. The last two are only needed if the deadlines still
 /// differ after the values. The very last one restores keys that the receiver has expired at their old deadlines meanwhile.
 ///
-/// Transfers that carry deadlines use neither deltas nor patches. With a source that has none, such as NDJSON,
-/// unchanged keys keep their deadlines, and written keys have none. Such a push permanently restores a key that has
-/// expired before the push began or reconnected.
+/// Deltas and patches have no field for deadlines, so a sender that has some uses neither. With a source that has none,
+/// such as NDJSON, unchanged keys keep their deadlines, and written keys have none. Such a push permanently restores a
+/// key that has expired before the push began or reconnected.
 ///
 /// A root does not cover deadlines, so hellos and seals also carry the root of `NAME@deadlines`. Each put carries its
-/// deadline, so an interruption leaves no value without one. Deltas and patches have no field for deadlines, so a
-/// sender that has some uses neither. The last two sessions repeat at most three times.
+/// deadline, so an interruption leaves no value without one. The last two sessions repeat at most three times.
 package struct DeadlineTransfer {
   /// Runs one sender's session, over as many connections as it takes.
   package typealias Session = (any SyncSource, SenderOptions) async throws -> SyncReport

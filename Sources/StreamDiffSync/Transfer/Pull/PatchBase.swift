@@ -4,6 +4,8 @@ import StreamDiffCore
 ///
 /// A layer over the scanned destination hides those files. The result of the patches then differs from the destination by
 /// the same operations that a comparison would find, including their deletion.
+///
+/// The scan still reads the hidden files, so a user should exclude large ones that keep changing.
 struct PatchBase: Sendable {
   /// The patches have a path that they do not suit. That is no fault, and the pull continues without them.
   struct UnsuitablePath: Error {}

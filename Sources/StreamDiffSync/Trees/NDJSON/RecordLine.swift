@@ -2,7 +2,8 @@ import StreamDiffCore
 
 /// Finds the key in a line that holds any JSON object. It checks the whole line, without recursion and without building values.
 ///
-/// The keys `7` and `"7"` are therefore equal, and `7.0` is another.
+/// The key is a string or a number at the top level of the object; nested fields cannot serve. A number counts as it is
+/// written, so `7` and `"7"` are the same key, and `7.0` is another.
 package enum RecordLine {
   /// Appends the key, and then the line itself as the value. A string key is decoded; a number stays as it is written.
   /// - Returns: the length of the key.

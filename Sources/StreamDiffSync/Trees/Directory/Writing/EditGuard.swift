@@ -8,8 +8,8 @@ import Synchronization
 /// `touch` nor a file system with unstable inode numbers holds a pull back.
 ///
 /// It is no lock. It misses a write between the `stat` and the rename, a later write through a descriptor of the old
-/// file, and an edit that keeps the size and the modification time. An atomic pull and a pull with `--delete` do not
-/// check at all.
+/// file, and an edit that keeps the size and the modification time. A deployment does not check at all, and neither
+/// does a pull with both `--follow` and `--delete`.
 struct EditGuard {
   /// Whether the keyspace's version replaces an edited file all the same, as it does for a follower.
   let undoesEdits: Bool

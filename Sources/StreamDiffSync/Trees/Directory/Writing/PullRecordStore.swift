@@ -8,6 +8,9 @@ import Synchronization
 /// Half of a record's name comes from the directory's path, and half from its inode and that inode's generation. A
 /// directory that was copied or created anew thus has no record, and one that was moved keeps it. On a file system without
 /// generations, only the path counts.
+///
+/// A record belongs to one user on one host. If that user's state directory is not writable, a single pull has no
+/// record, and so deletes nothing unless it has `--delete`.
 struct PullRecordStore: Sendable {
   /// Holds a record that cannot be saved, for the further rounds of a continuous pull.
   final class Memory: Sendable {
