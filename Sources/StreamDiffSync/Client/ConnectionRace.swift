@@ -15,6 +15,9 @@ final class ConnectionRace: Sendable {
   private static let fallbackDelay = Duration.seconds(2)
   /// How often the other servers are tried again while the preferred one does not answer. One of them may be about to start.
   private static let retryInterval = Duration.seconds(1)
+  /// How long the result of an attempt that has lost waits for the next race. Nothing checks such a connection, so an older one
+  /// would win at once although its server has frozen since, and cost a keepalive timeout.
+  private static let spareTime = Duration.seconds(3)
 
   private typealias Dial = AsyncCondition<Result<RPCClient, any Error>?>
   private let dials = Mutex<[ServerAddress: Dial]>([:])
@@ -65,16 +68,26 @@ final class ConnectionRace: Sendable {
       if let running = dials[server] { return running }
       let dial = Dial(nil)
       dials[server] = dial
-      Task { [connect] in
-        let result: Result<RPCClient, any Error>
-        do { result = .success(try await connect(server)) } catch { result = .failure(error) }
-        dial.update { $0 = result }
+      // The references are weak, because a connection closes only when nothing holds it.
+      Task { [connect, weak self, weak dial] in
+        do {
+          let rpc = try await connect(server)
+          dial?.update { $0 = .success(rpc) }
+        } catch {
+          dial?.update { $0 = .failure(error) }
+        }
+        try? await Task.sleep(for: Self.spareTime)
+        if let dial { self?.forget(dial, to: server) }
       }
       return dial
     }
     let result: Result<RPCClient, any Error> = try await dial.waitUnlessCancelled { $0 }
-    dials.withLock { if $0[server] === dial { $0[server] = nil } }
+    forget(dial, to: server)
     return try result.get()
+  }
+
+  private func forget(_ dial: Dial, to server: ServerAddress) {
+    dials.withLock { if $0[server] === dial { $0[server] = nil } }
   }
 }
 
