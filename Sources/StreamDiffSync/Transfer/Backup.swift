@@ -92,6 +92,7 @@ extension ClientFailure {
 extension StreamDiffClient {
   /// Writes all keyspaces, as they are at one index, to a file on this machine. A failure leaves an existing file as it was.
   /// An earlier export that the new one does not supersede is kept under another name: see `ExportSummary.kept`.
+  /// With local consistency, the export holds one member's state, and needs no quorum.
   /// - Throws: `.verification` if the server has damaged data. The rest is saved then, and the error names that file.
   @discardableResult
   public func export(to path: String) async throws(ClientFailure) -> ExportSummary {

@@ -1,4 +1,7 @@
 /// Decides how long a continuous pull postpones a round because a push has not finished.
+///
+/// After the limit, a follower copies the content of a push that is still running, because the end of that push causes
+/// another round. After a push that has stopped, it keeps its destination as it is.
 package struct PushWait: Sendable {
   package static let defaultLimit = Duration.seconds(60)
   /// How long a round waits for a push that has stopped. A client that finds a changed file leaves, reads it and comes back.
