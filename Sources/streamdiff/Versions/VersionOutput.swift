@@ -46,7 +46,8 @@ extension VersionLog {
       lines.append("draft: \(printable(writer.utf8)) is pushing changes that are not published yet")
     } else if draft != nil, job == nil {
       lines.append(
-        "draft: a push or mirror did not finish; run it again, or use \(discard)")
+        "draft: an upload was refused or interrupted, and nothing of it is published; run it again, or use \(discard)"
+      )
     }
     return lines
   }
