@@ -14,6 +14,7 @@ from atomic_pushes import pulled
 from deployed_machine import DeployingMachine, release
 from file_trees import read_tree
 from held_drafts import edition, scanned
+from local_files import write_tree
 from memory import text
 from migration_workload import status_when
 from recordings import unpack
@@ -124,6 +125,18 @@ def rollouts_in_batches(server, work):
     assert "already rolled back" in run("rollback", "dropped", server=server, codes=(5,)).stderr
 
 
+def ledgers(server, work):
+    """Each keyspace has forgotten a withdrawn version, and has lost its channel stable. Only its ledger knows that."""
+    source = write_tree(work / "withdrawn", {"page": b"bad"})
+    for name in NAMES:
+        versions = run_json("version", "log", name, server=server)["versions"]
+        assert 2 not in [each["version"] for each in versions]
+        assert run("get", "page", "--in", name, "--at=@newest", server=server).stdout == "fix 2"
+        assert "stable" in run("get", "page", "--in", name, server=server, codes=(5,)).stderr
+        refusal = run("publish", source, name, "--no-wait", server=server, codes=(5,)).stderr
+        assert "withdrawn" in refusal and "recorded" in refusal
+
+
 class Recording(NamedTuple):
     folder: str
     data_format: int
@@ -149,4 +162,5 @@ RECORDINGS = {
     "11-without-packs": Recording("format-11-without-packs", 11, {"default", "rolled-out"}, old_versions),
     "11-history-in-database": Recording("format-11-history-in-database", 11, {"default", "rolled-out"}, old_versions),
     "11": Recording("format-11", 11, {"dropped"}, rollouts_in_batches),
+    "12": Recording("format-12", 12, {"flushed"}, ledgers),
 }

@@ -32,9 +32,9 @@ def layout_files(server):
     return {path.name: path.read_text() for path in paths if path.exists()}
 
 
-def is_raised(server, mode="alone"):
-    newest = {"mode": f"{mode}\n", "history-layout": "packs\n", "format": "streamdiff data 11\n", "layout": "packs\n"}
-    return layout_files(server) == newest
+def is_raised(server, mode="alone", to=11):
+    newest = {"mode": f"{mode}\n", "history-layout": "packs\n", "layout": "packs\n"}
+    return layout_files(server) == newest | {"format": f"streamdiff data {to}\n"}
 
 
 def level_entries(server):
@@ -72,7 +72,9 @@ def assert_stops_sound(server):
 def test_a_start_raises_a_recorded_directory_and_keeps_its_content(name, tmp_path):
     recording = RECORDINGS[name]
     server = recording.server(tmp_path)
-    assert data_format(server) == recording.data_format and is_raised(server) == (name == "11")
+    # Only the first use of a ledger raises a directory beyond format 11.
+    newest, needs_raise = max(11, recording.data_format), name not in ("11", "12")
+    assert data_format(server) == recording.data_format and is_raised(server, to=newest) != needs_raise
     recorded = read_entries(server.data_dir)
     checked = run_json("check", "--data-dir", server.data_dir)
     assert set(roots(checked["state"])) == recording.flushed and checked["state"]["applied"] < checked["log"]["last"]
@@ -80,12 +82,12 @@ def test_a_start_raises_a_recorded_directory_and_keeps_its_content(name, tmp_pat
     assert read_entries(server.data_dir) == recorded
 
     with server:
-        assert is_raised(server)
+        assert is_raised(server, to=newest)
         recording.assert_content(server, tmp_path)
         assert_releases_go_to_packs(server, [server], tmp_path)
         run("verify", "--deep", server=server)
         assert_stops_sound(server)
-    assert server.log_text().count(f"from data format {recording.data_format} to 11") == (name != "11")
+    assert server.log_text().count(f"from data format {recording.data_format} to 11") == needs_raise
 
 
 def test_check_expires_no_key_of_a_recorded_directory(tmp_path):
