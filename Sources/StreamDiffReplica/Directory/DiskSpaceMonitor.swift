@@ -4,6 +4,9 @@ package import StreamDiffStorage
 import Synchronization
 
 /// Samples the disk's free space on the replica's threads. `refusal` is cheap to read from any thread.
+///
+/// On a large disk, accepted writes may need 208 MiB plus the size of the state, which counts up to 2.5 GiB. On a disk
+/// under 1 GiB, the floor is about a quarter of the disk.
 final class DiskSpaceMonitor: Sendable {
   private struct State {
     var floor: DiskSpacePolicy

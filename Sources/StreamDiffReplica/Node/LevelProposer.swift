@@ -4,9 +4,8 @@ import StreamDiffStorage
 /// Decides when a leader logs a feature level. The entry precedes every command that requires the level, so no command has to
 /// wait for its commit.
 ///
-/// A level above the baseline is logged only if all members support it and the disks have room. Otherwise a command
-/// that would merely gain from it goes ahead without it. For a member that the leader has not reached since its own
-/// start, it assumes the release with which that member joined.
+/// A level above the baseline needs `SteppedReplica.mayUse`. Without it, a command that would merely gain from the
+/// level, such as a rollback, goes ahead at the present one.
 struct LevelProposer {
   /// How often a leader checks whether the disks have room again.
   private static let retryInterval: Duration = .seconds(1)

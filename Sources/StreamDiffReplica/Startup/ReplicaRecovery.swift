@@ -4,9 +4,10 @@ import StreamDiffStorage
 
 /// Opens the log and the state of a data directory, and checks that they belong together.
 ///
-/// A state that cannot be opened moves to `state-damaged-N`, and is never removed. A server without another voter
-/// rebuilds it from the log if that is complete. Otherwise the start fails, names the file and changes nothing. No
-/// server starts with a damaged log.
+/// A state that cannot be opened moves to `state-damaged-N`, and is never removed. An empty one stands in for it until
+/// another voter has repaired this member. Without another voter, the log rebuilds the state if a table is damaged and
+/// the log is complete. Otherwise the start fails, names the file and changes nothing. No server starts with a damaged
+/// log.
 struct ReplicaRecovery {
   /// An empty file in the directory of a state that only stands in for one that could not be opened.
   static let standInMark: String = "STAND-IN"

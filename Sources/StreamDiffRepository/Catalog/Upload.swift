@@ -4,9 +4,9 @@ import StreamDiffSync
 /// Keeps one writer's work from being lost: it resumes an interrupted upload, makes other writers wait during a large one,
 /// and deletes the objects of one that the storage has refused.
 ///
-/// An upload can resume only from the same host, and only while the head is unchanged, which is why others wait. A
-/// rollback does not wait, because the upload may take hours. That upload then starts again, and leaves the channel
-/// alone.
+/// An upload can resume only from the same host, and only while the head is unchanged, which is why others wait. After
+/// a kill, run the command again or `repo prune` on that host. A rollback does not wait, because the upload may take
+/// hours. That upload then starts again, and leaves the channel alone.
 actor Upload {
   /// Ends an attempt that should wait for another writer.
   struct TurnTaken: Error {}

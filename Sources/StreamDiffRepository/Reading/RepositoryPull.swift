@@ -6,6 +6,9 @@ package import StreamDiffSync
 /// It does without a damaged or unavailable patch. After any other damage, each file has either its old or its new
 /// content. It needs to write only to DEST: if `TMPDIR` is read-only or too small, it uses unnamed files on DEST's file
 /// system.
+///
+/// To restore one keyspace of a backup with its deadlines, restore the backup into a data directory, serve that, and
+/// push its export.
 package struct RepositoryPull: Sendable {
   package struct Result: Sendable {
     package let keyspace: KeyspaceName

@@ -3,8 +3,6 @@ package import StreamDiffSync
 import StreamDiffTransport
 
 /// Runs the rounds of a backup: tries again after outages, reports to the group, and prunes in between.
-///
-/// A prune lists the whole repository, so most rounds go without one.
 package struct BackupRunner {
   /// A prune lists the whole repository, so it runs after this many intervals, but at least this often.
   private static let pruneRounds = 30

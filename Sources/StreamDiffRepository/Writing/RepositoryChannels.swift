@@ -5,8 +5,8 @@ import Synchronization
 /// The channels of a NAME in its repository, for one release. A channel is a tag, which knows only its previous version.
 /// The ledger knows what was withdrawn from it.
 ///
-/// Machines read only the head, so one misses a withdrawal if two more moves follow before it looks. A move first looks
-/// for lost objects, and only a rollback goes on without them, because machines may still have the old tree. A rollback
+/// Machines read only the head, so one misses a withdrawal if two more moves follow before it looks. A move is refused
+/// if the version has lost objects. Only a rollback goes on, because machines may still have the old tree. A rollback
 /// has no patch.
 package final class RepositoryChannels: ChannelStore {
   /// How often a move loses the head to other writers before it gives up.

@@ -8,9 +8,9 @@ import Synchronization
 /// a tag names a version of all of them. The signed name also keeps another application's repository from passing for
 /// this one.
 ///
-/// The upload builds on the channel's version if that costs much less than the newest one, or a hotfix would upload
-/// again what a withdrawn version has replaced. It stores a patch from the channel's version too, so that machines do
-/// not download withdrawn or staged versions on their way.
+/// The upload builds on the channel's version, or on `stable` for a new channel, if that costs much less than building
+/// on the newest one. Otherwise a hotfix would upload again what a withdrawn version has replaced. It stores a patch
+/// from the channel's version too, so that machines do not download withdrawn or staged versions on their way.
 package final class RepositoryRelease: Sendable {
   private struct State {
     var isVacant: Bool = false

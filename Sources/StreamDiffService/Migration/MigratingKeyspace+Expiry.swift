@@ -8,7 +8,9 @@ import StreamDiffSync
 /// absent must not find or refresh it after a switch, so calls that depend on a due key commit its expiry first.
 ///
 /// Only a scan or a local read may still show such a key. Expiry causes no stray, snapshot or suspension. A TTL that is
-/// shortened in Redis, and runs out before the leader has read it, counts as a direct deletion.
+/// shortened in Redis, and runs out before the leader has read it, counts as a direct deletion. If the clock of an
+/// owning Redis jumps forward, the group copies the early expiry. If the group owns, the leader restores those keys
+/// once that clock is right.
 extension MigratingKeyspace {
   /// Whether `expireIfDue` may have work to do. It does not wait for the disk.
   func mayBeDue(_ key: [UInt8]) -> Bool {

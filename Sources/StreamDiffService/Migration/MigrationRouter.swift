@@ -23,10 +23,11 @@ struct StoreScan: Sendable {
 
 /// Takes the leader's KeyValue calls for migrating keyspaces to the owner, and holds them while there is none.
 ///
-/// While the store owns, single keys and scans of etcd come from the store. Scans of Redis, proofs and mirrors come
-/// from the copy once it has caught up, and watches, pulls and snapshots from the copy as it is. A forwarded write
-/// takes two round trips and two commits, and needs all shards. With Redis, exactly-once writes and linearizable reads
-/// hold only as long as it loses no write.
+/// While the store owns, it serves single keys, and etcd also serves scans. Scans of Redis, proofs and mirrors wait
+/// until the copy has caught up, and read that. Watches, pulls and snapshots read the copy at once, so they may lack
+/// acknowledged writes, and see a partial keyspace during the first copy. A forwarded write takes two round trips and
+/// two commits, and needs all shards. With Redis, exactly-once writes and linearizable reads hold only as long as it
+/// loses no write.
 final class MigrationRouter: Sendable {
   private struct State {
     var calls = 0

@@ -4,6 +4,8 @@ import StreamDiffStorage
 
 /// The first use of `FeatureLevel.ledger`. Call these on the leader.
 extension Replica {
+  /// Without the ledger, a release knows of a withdrawal only from the channel's moves, and only while that version is
+  /// retained. The withdrawal enters the ledger at the channel's next move with that level.
   private var mayUseLedger: Bool { parts.mayUse(.ledger, now: start.duration(to: .now)) }
 
   /// Raises the level before a command that gains from it. In a mixed group or on a full disk, the command goes ahead without it.

@@ -3,10 +3,10 @@ import StreamDiffStorage
 
 /// Writes the versions of one keyspace of a backup into a new state, which already has the newest content.
 ///
-/// The backup's differences are undo records, so it writes them as they are, and then verifies every root. It preserves
-/// `keep`, the ledger, and each version's number, tags, message, writer and time, but no moves. If an export filter has
-/// changed any version, all versions of the keyspace get new numbers. It adds a head with the first unused number,
-/// because apply numbers a version after its predecessor.
+/// The backup's differences are undo records, so it writes them as they are, and its caller verifies every root. It
+/// preserves `keep`, the ledger, and each version's number, tags, message, writer and time, but no moves. If an export
+/// filter has changed any version, all versions of the keyspace get new numbers. It adds a head with the first unused
+/// number, because apply numbers a version after its predecessor.
 final class HistoryRestore: @unchecked Sendable {  // one call at a time
   private let store: StateStore
   private let base: EntryID

@@ -9,6 +9,8 @@ import Synchronization
 ///
 /// While none responds, the last primary stays in use. `SENTINEL FAILOVER` loses writes under load, so it usually
 /// suspends a migration.
+///
+/// A store's address should list all Sentinels. Their user needs `+sentinel|master +sentinel|get-master-addr-by-name`.
 final class RedisSentinels: Sendable {
   private struct Answer {
     let primary: ServerAddress

@@ -6,6 +6,10 @@ package import StreamDiffSync
 /// A read of etcd shows one revision, and fails if that is compacted. A read of Redis shows each key at some moment
 /// during the scan, and fails if the connection breaks, or if slots move or have no primary. An incomplete read would
 /// otherwise pass for deleted keys.
+///
+/// `--exclude` takes path patterns here, unlike that of `migrate`: `*` does not match `/`, and a pattern without `/`
+/// matches any part between slashes. So `rl:*` excludes `page:/rl:help`, and `page:*help` does not. The keys outside
+/// the scope stay as they are, so `verify` can report equality although the roots differ.
 package struct StoreTransfer: ExternalDestination {
   private let store: any ExternalStore
   private let checks: TransferChecks?

@@ -8,8 +8,7 @@ import Synchronization
 /// another has superseded. `GroupSuccession` decides.
 ///
 /// A command with a token saves nothing from a `--server` that is neither in the token nor in its list, because that
-/// may be a drill. A machine also keeps the knowledge in DEST, which takes precedence. With `--accept-loss`, a command
-/// that reaches only the former group forgets its successors.
+/// may be a drill. With `--accept-loss`, a command that reaches only the former group forgets its successors.
 package final class GroupMemory: Sendable {
   /// Whether the client forgets a successor when only a superseded group answers.
   package enum LossPolicy: Sendable { case refuse, accept, acceptWithoutSaving }

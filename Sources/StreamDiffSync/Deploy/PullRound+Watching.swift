@@ -53,6 +53,9 @@ extension PullRound {
   }
 
   /// Asks the source whether the round's target still stands.
+  ///
+  /// A round asks just before each switch. Without an answer, it switches anyway unless `DeploymentMachine.needsAnswer`
+  /// holds.
   func confirmTarget(reconnecting: Bool) async throws -> Event {
     if reconnecting { driver.source.dropConnection() }
     let timeout = reconnecting ? Self.reconnectTimeout : Self.tagTimeout

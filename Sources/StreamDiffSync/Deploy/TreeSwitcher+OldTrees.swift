@@ -1,9 +1,6 @@
 import StreamDiffCore
 
 /// Removes old trees, and sets aside the files in them that no version has.
-///
-/// A rollback often follows its release at once. A following pull therefore stops removing trees when its channel
-/// moves, and finishes that after the next switch, unless four removals are unfinished.
 extension TreeSwitcher {
   /// Removes the old trees that the next switch would remove, and those whose removal was interrupted.
   /// - Returns: whether there were any.

@@ -6,9 +6,10 @@ import StreamDiffService
 /// The start of a server that has a setup and no data. Only `init` allows an empty start, by a file in the data directory,
 /// which a missing volume takes with it. The setup may be read-only.
 ///
-/// Without that file, the server waits to be added if it has `--join` or `--peers`, if its setup or directory shows
-/// that it was a member, or if a member calls its address within 3 s. Otherwise it refuses to start, and has written
-/// nothing.
+/// With `--peers` that names other members, the server forms that group, or waits to be added to it. It waits if it has
+/// `--join`, or if its setup or directory shows that it was a member. Without any of these or that file, it listens for
+/// 3 s, and waits to be added if a member calls its address. Otherwise it refuses to start, and has written nothing. It
+/// always refuses `--force-new-group`.
 struct MissingData {
   private let setup: ServerSetup
   private let directory: String

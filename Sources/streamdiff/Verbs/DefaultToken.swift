@@ -6,8 +6,6 @@ import StreamDiffTransport
 /// Finds the token of a verb such as `publish` when no flag or variable names credentials.
 ///
 /// The order is: a token on standard input, a saved token, none for a server without TLS on this machine, and a prompt.
-///
-/// The first wait for standard input is short, because many callers leave a pipe open without writing to it.
 enum DefaultToken {
   /// Many callers leave a pipe open without ever writing to it, so it gets little time if there is another choice.
   private static let shortPipeWait = Duration.seconds(1)

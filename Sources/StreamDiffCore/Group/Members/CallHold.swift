@@ -1,6 +1,6 @@
 /// Decides how long a member without a leader holds a call, so that the client need not poll for the end of the election.
 ///
-/// A member that reaches no quorum holds no call, and local reads never wait.
+/// Local reads never wait.
 package enum CallHold {
   /// Further and larger calls are answered at once, which bounds memory.
   package static let maximumCalls: Int = 1024

@@ -2,7 +2,8 @@
 ///
 /// It refuses while a majority of voters runs without this member, if the group has a successor that the flag does not
 /// name, and if the group has removed this member. At another address, the new group fences nobody, so each refusal is
-/// only a warning. A survivor with damaged data may be forced, but one that has diverged or was left behind may not.
+/// only a warning. The same holds for a removed member whose group does not answer, because it may have the last copy
+/// of the data. `LostGroup` checks the survivor's state.
 package struct ForcePlan: Sendable {
   /// Why the replica must not be forced. Nothing has changed.
   package enum Refusal: Error, Hashable, Sendable, CustomStringConvertible {

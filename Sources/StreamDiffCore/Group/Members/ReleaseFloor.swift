@@ -33,10 +33,10 @@ package struct ReleaseNumber: Hashable, Comparable, Sendable, CustomStringConver
 
 /// Decides which releases may share a group with this one.
 ///
-/// Each side of a connection asks it before the roster sees the hello, and so does `member add`. No other code asks for
-/// a member's release. A refused member keeps running and counts as unreachable, and any refusal that it sends back is
-/// ignored. A replica that waits to be added has no status, so `member add` may accept an outdated one as a learner,
-/// which is refused once it has joined.
+/// Each side of a connection checks the floor before the roster sees the hello, and `member add` checks it too. No
+/// other code asks for a member's release. A refused member keeps running and counts as unreachable, and any refusal
+/// that it sends back is ignored. A replica that waits to be added has no status, so `member add` may accept an
+/// outdated one as a learner, which is refused once it has joined.
 package enum ReleaseFloor {
   /// The former release. Raise it when work on the next release begins.
   package static let oldest: ReleaseNumber = ReleaseNumber(major: 0, minor: 9, patch: 0)

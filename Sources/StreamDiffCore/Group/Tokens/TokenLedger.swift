@@ -110,6 +110,9 @@ package struct TokenLedger: Sendable {
   }
 
   /// Makes a record for each `deny` line of a token or a key. A stored file may revoke with nothing but that line.
+  ///
+  /// Only a line of the form `deny = CN=NAME` counts. An operator can therefore suspend a token on one member, and
+  /// admit it again later, with a line that leaves out `CN=`.
   package mutating func signRevocations(by sign: ([UInt8]) -> [UInt8]) {
     let signed = Set(records.map(\.rule))
     for rule in file.tokenRules where rule.isRevocation && !signed.contains(rule) {

@@ -57,8 +57,8 @@ package struct WeightThresholds: Hashable, Sendable {
 /// can do without that link, and one in the degraded zone cannot.
 ///
 /// A healthy member's weight is max(0.1, 1 − latency / 1 s). Weights describe the network between members, and not the
-/// path from a client. A zone that holds a quorum is therefore never degraded, and loss beyond a TCP proxy shows only
-/// as latency.
+/// path from a client. Links to other zones therefore never degrade a zone that holds a quorum. Loss beyond a TCP proxy
+/// shows only as latency.
 package struct WeightEstimator: Sendable {
   /// A degraded member keeps weight 0 until it has been healthy for so long.
   private static let recovery = Duration.seconds(5)

@@ -5,8 +5,9 @@
 /// that was published before.
 ///
 /// Anyone who may read the keyspace can read forgotten content through these patches. They are cleared by `version
-/// keep`, `version revert`, `version untag`, `snapshot rollback`, `drop`, a tag's move to an older version, a push of
-/// earlier content, and a repair. They are a cache, which roots, snapshots and backups do not include.
+/// keep`, `version revert`, `version untag`, `snapshot rollback`, `drop`, a tag's move to an older version, the
+/// rollback of a candidate, a push of earlier content, and a repair. They are a cache, which roots, snapshots and
+/// backups do not include.
 package struct PatchHistory: Sendable {
   /// The patch from one version to the next, without its bytes.
   package struct Step: Sendable {

@@ -28,9 +28,9 @@ package struct ApplicationFile: Hashable, Sendable {
 /// The readers of a repository send no reports, so there only the machine's log shows the hold. After the publisher has
 /// lifted it, the channel's previous version is the one that was held, and a rollback needs `--to`.
 ///
-/// An excluded SQLite database holds a release too, because a hung process could lock it, and so block the rollback. So
-/// does data of the live tree's own at a shared path, or a directory that is gone from `DEST/shared`. The pull looks
-/// before `--check`, and again just before the switch. `--delete-anyway` lifts only the hold for half of the tree.
+/// An excluded SQLite database holds a release too, because a hung process could lock it, and so block the rollback.
+/// The pull looks for the causes before `--check`, and again just before the switch. `--delete-anyway` lifts only the
+/// hold for half of the tree. Rollbacks pass; see `RoundTarget.isKnown`.
 package struct FileHold: Hashable, Sendable {
   package enum Reason: Hashable, Sendable {
     /// The live tree has a SQLite database that no version has.

@@ -2,8 +2,6 @@
 ///
 /// How much space it needs is unknown, because it shares files with the current tree. Each failure therefore doubles both
 /// the growth of the free space and the time that the next attempt waits for.
-///
-/// A following pull tries at least daily, because the free space does not show a quota.
 struct SpaceShortage: Sendable {
   private static let smallestGrowth: UInt64 = 64 << 10
   private static let longestWait: Duration = .seconds(24 * 3600)

@@ -5,9 +5,6 @@
 ///
 /// A version is withdrawn if the tag is removed or moved to a lower number, even if a fix follows at once, and the pull
 /// then abandons it. After a move forward, the pull finishes the version that it has begun.
-///
-/// The pull confirms the tag just before each switch. A machine with a good live tree loses nothing by waiting, so it
-/// waits for the answer. Other machines and single pulls switch without one after 10 s.
 package struct TagFollowing: Sendable {
   /// What the tag names; `nil` before the first observation.
   package private(set) var target: TagTarget?

@@ -1,6 +1,6 @@
 /// The bounds and times of rollout reports.
 ///
-/// A follower's interval must be shorter than the idle timeout of every load balancer, proxy and NAT on its way.
+/// A machine's `--interval` must be shorter than the idle timeout of every load balancer, proxy and NAT on its way.
 /// Changes arrive at once whatever the interval, but a status needs three intervals to notice a dead machine.
 package enum RolloutLimits {
   package static let nameBytes: Int = 128

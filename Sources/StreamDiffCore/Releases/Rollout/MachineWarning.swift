@@ -6,6 +6,7 @@ package struct MachineWarning: Hashable, Sendable {
     case leftBehind = "left_behind"
     /// The same on a machine of release 0.9.0, whose `pull --atomic` deletes them with that tree.
     case pendingDeletion = "pending_deletion"
+    /// The machine has deleted logs for space, or files that `.streamdiffholds` gives up.
     case deleted
     case excludedDatabase = "excluded_database"
     case editedTree = "edited_tree"

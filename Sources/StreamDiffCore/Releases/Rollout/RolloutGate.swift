@@ -1,8 +1,9 @@
 /// Decides from one status whether a wait for a version is over.
 ///
 /// A machine that is switched off must not block every release, so a job waits only for the connected ones. Just after
-/// a server's start, it also waits for those that have yet to reconnect, but never for new ones. A mistyped channel has
-/// no machines, so only `--expect` makes such a job fail. A promotion needs evidence, and so fails without canaries.
+/// a server's start, it also waits for those that have yet to reconnect. It does not wait for machines to appear, even
+/// with `--expect`. A mistyped channel has no machines, so only `--expect` makes such a job fail. A promotion needs
+/// evidence, and so fails without canaries.
 package struct RolloutGate: Sendable {
   package enum Goal: Hashable, Sendable {
     case count(Int)

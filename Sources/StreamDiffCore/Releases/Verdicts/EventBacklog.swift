@@ -1,7 +1,6 @@
 /// The events that wait for a slow hook.
 ///
-/// When it is full, the oldest event gives way, but not the latest of a keyspace's verdict or of an alarm. A stop drops
-/// them all.
+/// A server that stops drops them.
 package struct EventBacklog: Sendable {
   /// Something whose latest event tells its present state.
   private enum Subject: Hashable {

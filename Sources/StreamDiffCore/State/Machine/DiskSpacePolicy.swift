@@ -2,8 +2,7 @@
 /// flushed, so the replica becomes read-only before the disk is full. It accepts writes again when an eighth more
 /// than the required space is free: this hysteresis prevents frequent changes.
 ///
-/// In a group, the decision applies to a quorum. On a large disk, accepted writes may need 208 MiB plus the size of the
-/// state, which counts up to 2.5 GiB. On a disk under 1 GiB, the floor is about a quarter of the disk.
+/// In a group, a write needs the space on the leader and on a quorum. `DiskSpaceMonitor` computes what is owed.
 public struct DiskSpacePolicy: Hashable, Sendable {
   /// The state of the disk, in bytes.
   public struct Reading: Hashable, Sendable {

@@ -18,8 +18,9 @@ public enum MigrationPhase: String, Sendable {
 /// The replicated state of one migration, and its transitions. OtherCopies.md has the rules.
 ///
 /// The phase `copy` reads all keys, `tail` reads the store a second time, and `shadow` repeats reads on both sides.
-/// These advance by themselves. `MigrationSimulation` checks the rules for epochs, freezes and forwarded writes, but
-/// only models the store, its fencing and the copying.
+/// These advance by themselves. A key that becomes skipped after it was copied keeps its stale copy, because that may
+/// be the only one. `MigrationSimulation` checks the rules for epochs, freezes and forwarded writes, but only models
+/// the store, its fencing and the copying.
 package struct MigrationRecord: Hashable, Sendable {
   /// How well the copy has been verified.
   package enum Stage: UInt8, Sendable { case copy, tail, shadow }

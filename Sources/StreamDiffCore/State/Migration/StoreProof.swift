@@ -7,7 +7,8 @@
 /// A store can lose writes and keep its identity: Redis keeps its run id through a failback, and a restored etcd can
 /// pass its former revision. But each shard restores a prefix of its writes, and no mark is written twice, so an
 /// abandoned branch cannot catch up. Checking each server's incarnation excludes a failover between the data and the
-/// mark. The loss of direct writes that were not copied yet cannot be detected.
+/// mark. The loss of direct writes that were not copied yet cannot be detected. Adding a primary to an owning Redis
+/// Cluster can suspend the copying.
 package struct StoreProof: Hashable, Sendable {
   /// Why the group must not follow a store any longer.
   package enum Breach: UInt8, Sendable, CustomStringConvertible {

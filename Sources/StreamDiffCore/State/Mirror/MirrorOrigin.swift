@@ -76,6 +76,8 @@ package struct MirrorOrigin: Hashable, Sendable {
   }
 
   /// Why a target must not copy this round; `nil` if it may.
+  ///
+  /// A loop through three or more groups may show only when all of its mirrors run.
   /// - Parameter record: the target's record, if it is attached.
   package func refusal(by target: MirrorIdentity, record: MirrorRecord?) -> String? {
     if target.matches(identity.group) { return "source and target are the same group, which would be a loop" }

@@ -2,7 +2,8 @@
 ///
 /// A target takes one call at a time. The mirror stays with its `main` subject, and leaves it briefly for the other channels.
 ///
-/// The other channels thus follow about a second later, and the reported lag covers only the main one.
+/// The other channels thus follow about a second later, and the reported lag covers only the main one. In a keyspace
+/// without `stable`, the copy of an older tagged version is the target's newest version for a moment.
 package struct MirrorPlan: Sendable {
   /// What the user has asked for.
   package enum Scope: Hashable, Sendable {

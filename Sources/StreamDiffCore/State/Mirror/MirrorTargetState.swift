@@ -2,8 +2,8 @@
 ///
 /// Different roots alone cannot show which side is ahead. A first copy loses nothing if both keyspaces are equal, or if
 /// the target's is missing or was never filled. Otherwise the target's history must show that the source has all of its
-/// writes. It cannot after writes since a detach, or if the source is another group, was restored or replaced by an
-/// older copy, or has created the keyspace anew.
+/// writes. The history cannot show that if clients have written to the target since a detach, or if the source is
+/// unrelated, was restored or replaced by an older copy, or has created the keyspace anew.
 package struct MirrorTargetState: Sendable {
   /// The loss of a target that has nothing to do with the source.
   package static let otherContent: String =

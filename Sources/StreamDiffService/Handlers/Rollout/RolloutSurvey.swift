@@ -11,7 +11,7 @@ import StreamDiffWire
 /// A member that does not answer within two election timeouts, or has just started, is covered if a majority of the
 /// voters has copies of its reports. The list then stays complete. A voter does not count for that if it has just
 /// started too, or has joined or lost its copies since the missing member stopped. Without such a majority, the list is
-/// incomplete until the member is back or removed.
+/// incomplete until the member is back, or until it is removed and the others take over its reports.
 final class RolloutSurvey: Sendable {
   /// The result of one survey.
   struct Findings: Sendable {

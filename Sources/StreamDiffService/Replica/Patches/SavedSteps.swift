@@ -9,7 +9,9 @@ import Synchronization
 /// its receivers a comparison, and nothing else.
 ///
 /// A member serves steps only after a ReadIndex has confirmed that it has missed no withdrawal, and never to a pull
-/// from a snapshot. The receiver merges a chain of steps, and writes only its net effect.
+/// from a snapshot. The receiver merges a chain of steps, and writes only its net effect. It compares instead if a
+/// release in between has no step, for example because most of it was new, or because it was a preview that was
+/// forgotten before older releases.
 final class SavedSteps: Sendable {
   /// A step with its bytes.
   struct Link: Sendable {

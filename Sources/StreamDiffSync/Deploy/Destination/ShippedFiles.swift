@@ -7,8 +7,9 @@ import Synchronization
 ///
 /// In a tree without a seal, every entry counts as shipped. The pull then compares it like any other.
 ///
-/// Added files alone cause no new tree, except with `pull --checksum`. A shipped file is fetched again without being
-/// read if it has over 1 MiB and its size has changed, and also if it has got a set-id bit.
+/// Added files alone cause no new tree, except with `pull --checksum`. A shipped file of over 1 MiB whose size has
+/// changed is fetched again without being read. So is one that has gained a set-id bit, unless the pull restores such
+/// bits.
 final class ShippedFiles: Sendable {
   private struct Listing: Sendable {
     let entries: [[UInt8]: SealedEntry]

@@ -4,8 +4,8 @@
 /// not revert a fleet. This type reads the parts of a `DeploymentMachine`, and changes none.
 ///
 /// A machine learns of its turn from its watch, and confirms it with a linearizable read, so without a quorum it stays
-/// where it is. It needs no turn to leave a candidate that has failed to start or to bake, to take the channel's
-/// version when it is new or outdated, or when its service is already down.
+/// where it is. It needs no turn to leave a candidate that has failed to start or to bake. Nor does it need one for the
+/// channel's version if it is new or outdated, or if its service is already down.
 package struct TurnRules: Sendable {
   let turns: RolloutTurns
   let live: LiveTree
