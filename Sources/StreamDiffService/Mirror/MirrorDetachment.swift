@@ -7,6 +7,9 @@ import StreamDiffWire
 ///
 /// It stops the mirror's session, stores the root, and only then removes the mirror record. The keyspace does not change in
 /// between. A detach that is interrupted leaves it read-only, and can be repeated.
+///
+/// Until a client has written to the target, a new mirror process attaches it again. The mirror's service should
+/// therefore be disabled first.
 struct MirrorDetachment {
   /// The client of a mirror record while it is being detached.
   static let client = SessionID(high: 0, low: 0)

@@ -1,5 +1,8 @@
 /// What a replica does when it starts: its directory decides, and the flags count as far as they agree with
 /// it.
+///
+/// A member without a setup should keep `--peers` or `--join` in its unit, even after the group has formed. If its
+/// disk is not mounted, it would otherwise run as a new single server until another member connects.
 public enum GroupStart: Hashable, Sendable {
   /// A group of one, which needs nobody.
   case alone(NodeID)

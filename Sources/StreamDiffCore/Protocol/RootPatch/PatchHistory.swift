@@ -8,6 +8,9 @@
 /// keep`, `version revert`, `version untag`, `snapshot rollback`, `drop`, a tag's move to an older version, the
 /// rollback of a candidate, a push of earlier content, and a repair. They are a cache, which roots, snapshots and
 /// backups do not include.
+///
+/// A mirror's target has patches of its own. To withdraw a secret there, run `version keep` too, or restart its members
+/// if the keyspace has no versions.
 package struct PatchHistory: Sendable {
   /// The patch from one version to the next, without its bytes.
   package struct Step: Sendable {

@@ -22,6 +22,9 @@ import Synchronization
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
 /// old tree whose excluded files cannot be set aside keeps its name with only those files, and fails the check of its seal.
+///
+/// A process stays in the tree in which it has started. A program that reloads without a restart must therefore change
+/// into `current` again, and one that reads several files for a request should resolve that link only once.
 final class Deployment: Sendable {
   static let shared = "shared/"
   static let sharingSign = "\(state)/shared/"

@@ -27,6 +27,9 @@ package struct SourceQuery: Sendable {
 /// directory and a detached mirror count as restores. The deletion guard applies to the first switch after a hold, and
 /// the former tree stays regardless of `--keep`.
 ///
+/// An operator who has no files to publish can lift the hold by removing the channel with `version untag`, and creating
+/// it again with `version tag --move`.
+///
 /// A machine cannot connect the two histories, and goes on holding, if the group was built anew by pushes, if it was
 /// restored from a group that the machine never followed, or if the restored keyspace has no versions and other
 /// content.
