@@ -7,8 +7,8 @@ package import StreamDiffSync
 /// content. It needs to write only to DEST: if `TMPDIR` is read-only or too small, it uses unnamed files on DEST's file
 /// system.
 ///
-/// To restore one keyspace of a backup with its deadlines, restore the backup into a data directory, serve that, and
-/// push its export.
+/// To bring one keyspace of a backup into a running group with its deadlines, restore the backup into a data directory,
+/// serve that, and push its export.
 package struct RepositoryPull: Sendable {
   package struct Result: Sendable {
     package let keyspace: KeyspaceName

@@ -4,6 +4,10 @@ import StreamDiffStorage
 import StreamDiffWire
 
 /// One call's hold on a mirror's target keyspace.
+///
+/// `--accept-loss` applies only until the first complete round of each channel. It withdraws the releases that only the
+/// target has made. The deletion guard stays on, unless the target's content is unrelated to the source. If the guard
+/// refuses, the leader restores the former mirror record and deletes the snapshot that it has taken.
 struct MirrorAttachment: Sendable {
   let host: MirrorHost
   let kind: KeyspaceKind

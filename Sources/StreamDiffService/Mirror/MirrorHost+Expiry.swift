@@ -2,6 +2,9 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
+/// A changed deadline can be a lost write, but expiry is not. The target tells them apart by its log since the detach,
+/// or since the last round that it sent. The mirror needs `--accept-loss` if that part of the log exceeds
+/// `--watch-history`, if a client's write has failed, or if a failback comes through more than one handover.
 extension MirrorHost {
   /// The state as it was before the target's own expiry changed it, if nothing else has changed it since a detach or a handover.
   /// Otherwise `state` itself.

@@ -8,13 +8,7 @@ import Synchronization
 /// The target's side of a mirror. Each round is one receiving session, and a second one if deadlines still differ.
 /// All sessions of a call share one session record.
 ///
-/// `--accept-loss` applies only until the first complete round of each channel. It withdraws the releases that only the
-/// target has made, and leaves the deletion guard on, except for content from elsewhere. If the guard refuses, the
-/// leader restores the former mirror record and deletes its snapshot.
-///
-/// A target only copies its source's deletions, so it shows due keys while it is behind. A changed deadline can be a
-/// lost write, but expiry is not, and the target tells them apart by its log. The mirror needs `--accept-loss` if that
-/// log is gone, if a client's write has failed, or if a failback comes through more than one handover.
+/// A target only copies its source's deletions, so it shows due keys while it is behind.
 final class MirrorTarget: Sendable {
   private struct Round {
     let origin: MirrorOrigin

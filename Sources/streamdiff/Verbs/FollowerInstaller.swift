@@ -5,8 +5,9 @@ import StreamDiffTransport
 /// Installs the unit, the user and the token of `deploy --service`. Each step can be repeated.
 ///
 /// The unit's `ExecStart` is the only record of the flags, so a second run keeps those that an administrator has edited
-/// there. It replaces other edited lines with a warning, and refuses a unit without the first line that marks it as
-/// generated. It restarts the service only if the unit or the token's addresses have changed.
+/// there. Without `--reset`, it refuses to drop other settings that were added to the unit. It also refuses a unit
+/// without the first line that marks it as generated. It restarts the service only if the unit or the token's addresses
+/// have changed, or if an earlier run was interrupted before its restart.
 struct FollowerInstaller {
   private let target: ChannelReference
   private let installed: InstalledService
