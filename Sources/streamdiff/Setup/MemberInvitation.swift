@@ -210,7 +210,8 @@ struct MemberInvitation {
     } else {
       Output.note("This line holds the key of \(credentials.name). Keep it secret:\n\n")
       Output.print(line)
-      Output.note("\nRun this on \(address.host), and paste the line:\n  sudo streamdiff init --join\n\n")
+      Output.note("\nRun this on \(address.host), and paste the line:\n  sudo streamdiff init --join\n")
+      Output.note("Without root, leave out sudo, and then run `streamdiff serve`.\n\n")
     }
     // Closes a pipe, whose reader may wait for its end before it starts the member.
     dup2(STDERR_FILENO, STDOUT_FILENO)

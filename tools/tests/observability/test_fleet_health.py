@@ -116,12 +116,12 @@ def test_every_view_agrees_from_a_good_rollout_to_a_dead_mirror(browser, server,
 
             views.step()
             fleet.publish("bad", "--batch=1", code=1)
-            assert "streamdiff publish SOURCE site:stable" in views.agree("halted", "the rollout of v3 has halted")
+            assert "streamdiff publish SOURCE site:stable" in views.agree("halted", "the rollout of v3 has failed")
             assert [each["event"] for each in views.news()][:2] == ["rollout", "drop"] and batches()["halt"]
 
             views.step()
             first.kill()
-            views.agree("halted", "the rollout of v3 has halted")
+            views.agree("halted", "the rollout of v3 has failed")
             alarms = next(each for each in dashboard_panels() if each["title"] == "Alarms")["targets"][0]["expr"]
             wait_until(lambda: values("sum(streamdiff_alarms)") == [2] and values(alarms) == [1], 60, "one alarm")
             fleet.publish("three", "--batch=1")
@@ -189,7 +189,7 @@ def test_a_release_of_the_good_content_ends_the_alarm_of_a_dropped_candidate(tmp
         fleet.add("scout", channel="canary")
         machines = fleet.add("web-1", "web-2")
         fleet.publish("bad", "--batch=1", code=1)
-        assert "the rollout of v2 has halted" in command("health", "site", code=1).stdout
+        assert "the rollout of v2 has failed" in command("health", "site", code=1).stdout
         starts = fleet.starts()
         fleet.publish("one", *flags)
         assert command("health", "site").stdout.startswith("site is healthy: 3 machines (3 current)")

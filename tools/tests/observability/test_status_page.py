@@ -196,7 +196,7 @@ def test_a_rollout_shows_its_batch_its_bake_and_why_it_has_halted(browser, tmp_p
             machine.mark("sick-2")
             expect(batches).to_contain_text(f"v2 failed on {MARKUP}")
             expect(batches).to_have_text(re.compile("health check.*the channel has not moved"))
-            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 has halted on default:stable.")
+            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 has failed on default:stable.")
             assert page.locator("img").count() == 0
             assert_fits_a_phone(page)
             machine.deploy(3)

@@ -60,7 +60,8 @@ package struct WayOut: Hashable, Sendable {
   /// What to do where no command can be given.
   package var advice: String? {
     switch command {
-    case .releaseHold: "follow its details on that machine, as its service's user"
+    case .releaseHold:
+      "take one of the ways in the machine's details; run any `deploy` there as the service's user"
     case .restartMirror: "start the mirror's command again, and check that it reaches both groups"
     default: nil
     }

@@ -31,7 +31,8 @@ package struct FleetVerdict: Hashable, Sendable {
     for rollout in status.batches.map(\.rollout) where rollout.needsPerson {
       problems.append(
         FleetProblem(
-          kind: .halted, channel: rollout.channel.description, summary: "\(rollout.subject) has halted",
+          kind: .halted, channel: rollout.channel.description,
+          summary: "\(rollout.subject) has \(rollout.isHalted ? "halted" : "failed")",
           detail: rollout.haltCause))
     }
     if lacksStable {

@@ -202,7 +202,7 @@ package struct SourceGuard: Sendable {
 
   private func reasonToHold(after verdict: HistoryTrail.Verdict?, hasTag: Bool) -> String? {
     let loss =
-      "the server does not continue the history that this pull has followed, so \(place) stays as it is"
+      "the server does not continue the history that this machine has followed, so \(place) stays as it is"
     switch verdict {
     case .restored:
       let remedy = hasTag ? "publish to the channel, or move it," : "publish a version"
