@@ -58,6 +58,8 @@ package struct ReleaseMachine: Sendable {
   var channel: VersionTag
   var candidate: Version?
   var rollback: RollbackTarget?
+  /// Whether the move takes machines off content that the server has lost. No rollback leads back there.
+  private var replacesLostContent: Bool = false
   /// The root of the target's version against which the deletion guard has passed the candidate.
   var judgedRoot: Digest?
   /// The channels when the job began. A rollback since then wins.
@@ -253,6 +255,7 @@ package struct ReleaseMachine: Sendable {
     if pacing?.movesFirst == false { stage.change = .rollingOut }
     if position.rollout?.phase == .advancing { stage.ended = position.rollout }
     stage.keepsContent = position.current?.root == version.root
+    replacesLostContent = !census.holdingOtherContent.isEmpty
     stage.unretained = plan?.unretained
     stage.rollback = rollback
     // `publish` has refused such content, or its user has allowed it by name.
@@ -295,7 +298,9 @@ package struct ReleaseMachine: Sendable {
     // After another job's move, a rollback would withdraw that job's version.
     let position = position(of: target)
     let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
-    if isOwnVersion, !stage.keepsContent, !position.isRolledBack, position.rollout == nil {
+    if isOwnVersion, !stage.keepsContent, !replacesLostContent, !position.isRolledBack,
+      position.rollout == nil
+    {
       undo = position.rollbackTarget(by: FleetCensus(of: position, in: gate?.status ?? reports))
     }
     return .finish(.done)
