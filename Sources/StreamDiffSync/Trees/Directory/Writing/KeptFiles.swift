@@ -16,9 +16,10 @@ struct KeptFiles: Sendable {
   private static let foreignReason: String =
     "a file that no pull wrote has this name; move it away, or let --delete remove all such files"
   private static let editedReason: String =
-    "it was edited since the last pull; move it away, or let --delete undo all edits"
+    "it was edited since the last pull; move it away, or let --delete undo all edits and remove all files that no pull wrote"
   private static let unrecordedReason: String =
-    "it has other content, and no record says that a pull wrote it; move it away, or let --delete or --no-delete replace it"
+    "it has other content, and no record says that a pull wrote it; move it away, or let --no-delete replace all such files. "
+    + "--delete also removes those that the keyspace lacks"
 
   /// Whether the record lists all that earlier pulls have written.
   let isRecorded: Bool
