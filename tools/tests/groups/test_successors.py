@@ -1,12 +1,17 @@
 """Clients and machines stay with a forced survivor, also while its former group runs and is not fenced."""
 
+import json
 import shutil
+import signal
 
 import pytest
 
+from background_command import BackgroundCommand
 from initialized_server import command
+from local_files import write_tree
+from mirrors import FollowingMirror
 from retries import eventually
-from streamdiff_tools import freeze, run, run_json, wait_until
+from streamdiff_tools import Server, freeze, run, run_json, wait_until
 from two_sites import KEYSPACE, Machine, TwoSites
 
 
@@ -80,6 +85,22 @@ def test_a_fenced_member_sends_clients_on_and_machines_follow_its_return(sites, 
     fresh = command("get", "index.html", "--in", KEYSPACE, STREAMDIFF_TOKEN=sites.operator, XDG_STATE_HOME=tmp_path)
     assert fresh.stdout == "hotfix"
 
+    def survey(*words, code=0):
+        state = tmp_path / f"{words[0]}.state"
+        return json.loads(
+            command(*words, "--json", code=code, STREAMDIFF_TOKEN=sites.operator, XDG_STATE_HOME=state).stdout
+        )
+
+    assert survey("status")["node_id"] == west.node
+    assert [each["node_id"] for each in survey("member", "list")["members"]] == [west.node]
+    health = survey("health", "--timeout=60s", code=1)
+    assert [each["node_id"] for each in health["members"]] == [west.node] == [health["leader"]]
+    assert f"the server at {east.public} is fenced, and serves no client" in [
+        each["problem"] for each in health["alarms"]
+    ]
+    named = survey("health", "--timeout=60s", "--server", east.public, code=1)
+    assert any("--force-new-group" in each["remedy"] for each in named["alarms"])
+
     west.stop()
     successor = west.group()
     west.start()
@@ -109,3 +130,43 @@ def test_a_client_without_a_token_remembers_the_survivor(group, tmp_path, monkey
     saved.write_bytes(saved.read_bytes()[:-2])
     fresh = eventually("get", "flag", server=first)
     assert fresh.stdout == "on" and "damaged record of forced groups" in fresh.stderr
+
+
+def test_followers_go_on_at_a_survivor_that_has_lost_nothing(group, tmp_path):
+    first, second, west = group.replicas
+    group.agreed()
+    # Every commit needs the west from now on.
+    second.kill()
+
+    def release(page):
+        eventually("publish", write_tree(tmp_path / "source", {"page": page}), "site", "--no-wait", server=group)
+        eventually("put", "page", page.decode(), server=group)
+
+    def copies():
+        files = (tmp_path / "pulled/page", tmp_path / "deployed/current/page")
+        mirrored = run("get", "page", server=target, codes=None).stdout.encode()
+        return {mirrored, *(file.exists() and file.read_bytes() for file in files)}
+
+    release(b"before")
+    with (
+        Server(tmp_path / "target") as target,
+        FollowingMirror(tmp_path, group, target, "--keyspace=default") as mirror,
+        BackgroundCommand(tmp_path, "pull", tmp_path / "pulled", "--keyspace=site", "--follow", server=group) as pull,
+        BackgroundCommand(tmp_path, "deploy", "site", tmp_path / "deployed", server=group) as machine,
+        BackgroundCommand(tmp_path, "watch", "--keyspace=site", "--progress", server=group) as watch,
+    ):
+        watch.wait_until(lambda: watch.lines() and copies() == {b"before"}, "the first copies", pause=0.2)
+        first.kill()
+        west.stop()
+        # The machine finds the next release at its first contact, so equal content cannot excuse another history.
+        freeze(machine.process.pid)
+        west.arguments = (*west.arguments, "--force-new-group", run_json("check", "--data-dir", west.data_dir)["group"])
+        west.start()
+        release(b"after")
+        machine.process.send_signal(signal.SIGCONT)
+        pull.wait_until(lambda: mirror.process.poll() is not None or copies() == {b"after"}, "the copies", pause=0.2)
+        assert mirror.process.poll() is None, mirror.errors.read_text()
+        watch.wait_until(lambda: any("path" in line for line in watch.lines()), "the change")
+        release(b"later")
+        machine.wait_until(lambda: copies() == {b"later"}, "the next copies", pause=0.2)
+        assert "may hold a version" not in machine.stderr.read_text()

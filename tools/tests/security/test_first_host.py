@@ -52,6 +52,9 @@ def test_an_emptied_first_host_is_not_restored_but_added_again(running, tmp_path
     assert "init --join" in restore(copy, "--setup", tmp_path / "new", code=5)
     # This copy is older than the group, and the operator's commands have saved its addresses.
     assert "init --join" in restore(early, "--setup", tmp_path / "new", code=5, state="state")
+    # A new host has neither, but the backup names the members.
+    assert "init --join" in restore(early, "--setup", tmp_path / "new", code=5)
+    assert "init --join" in restore(early / "ca.key", "--address", first.address, "--setup", tmp_path / "new", code=5)
     assert not first.data_dir.exists() and not (tmp_path / "new").exists()
     drill = ("--setup", tmp_path / "drill", f"--address=127.0.0.1:{free_port()}")
     assert "still has a quorum" in restore(copy, *drill, code=0)
@@ -70,7 +73,8 @@ def test_an_emptied_first_host_is_not_restored_but_added_again(running, tmp_path
     assert "init --join" in restore("--setup", third.setup, code=5)
 
     first.operate("member", "remove", 3)
-    command("invite", "--revoke", "member-3", "--setup", first.setup)
+    assert "on record" not in command("invite", "--revoke", "member-3", "--setup", first.setup).stderr
+    assert "no key of member-9 is on record" in command("invite", "--revoke", "member-9", "--setup", first.setup).stderr
     third.start()
     with third.invitation(first.setup) as invite:
         invite.wait_until(lambda: "still uses a revoked key" in invite.stderr.read_text(), "the advice")

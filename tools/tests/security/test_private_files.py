@@ -6,8 +6,12 @@ import subprocess
 
 import pytest
 
+from background_command import BackgroundCommand
+from broken_disk_shim import SOURCE, shim
 from local_files import write_tree
-from streamdiff_tools import BINARY, Server, run
+from proxy_faults import Hold
+from streamdiff_tools import BINARY, Server, run, run_json
+from tcp_proxy import Proxy
 
 
 @pytest.fixture(autouse=True)
@@ -128,3 +132,46 @@ def test_versions_mirrors_and_restores_keep_the_mode(server, tmp_path):
     with Server(tmp_path / "target") as target:
         run("mirror", "--keyspace=default", "--from", server.address, "--to", target.address)
         assert copies.mode(target) == 0o700
+
+
+@pytest.mark.parametrize("bits", [0o700, 0o755], ids=oct)
+def test_the_pull_after_a_killed_one_decides_the_mode(server, tmp_path, bits):
+    source, dest = write_tree(tmp_path / "source", {"page": b"secret"}), tmp_path / "dest"
+    source.chmod(bits)
+    # The server's hello has its root.
+    hold = Hold(at=bytes.fromhex(run_json("push", source, server=server)["root"]), replies=True)
+    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, "pull", dest, server=proxy) as pull:
+        pull.wait_until(lambda: hold.is_holding and dest.exists(), "the empty destination")
+    assert list(dest.iterdir()) == [] and mode(dest) & 0o077 == 0
+    run("pull", dest, server=server)
+    assert mode(dest) == bits and [path.name for path in dest.iterdir()] == ["page"]
+
+
+def test_a_directory_whose_acl_is_unreadable_counts_as_private(server, tmp_path, monkeypatch):
+    source = write_tree(tmp_path / "source", {"inner/page": b"secret"})
+    with monkeypatch.context() as patch:
+        patch.setenv("LD_PRELOAD", str(shim(tmp_path, SOURCE.with_name("unreadable_acl.c"))))
+        run("push", source, server=server)
+    run("pull", tmp_path / "dest", server=server)
+    assert (mode(tmp_path / "dest"), mode(tmp_path / "dest/inner")) == (0o700, 0o700)
+
+
+def test_a_repository_records_the_mode_of_a_pushed_or_published_directory(tmp_path):
+    copies = Copies(tmp_path)
+    source = write_tree(tmp_path / "source", {"page": b"first"})
+    repository = ("--repo", tmp_path / "pushed")
+    run("repo", "init", tmp_path / "pushed")
+    for bits in (0o755, 0o700):
+        source.chmod(bits)
+        run("push", source, *repository)
+        assert copies.mode(None, *repository) == bits
+    # A push that leaves private files in place keeps their mode.
+    other = write_tree(tmp_path / "other", {"more": b"public"})
+    run("push", other, *repository, "--no-delete")
+    assert copies.mode(None, *repository) == 0o700
+    run("push", other, *repository, "--delete-anyway")
+    assert [copies.mode(None, *repository, f"--at=v{number}") for number in (1, 2, 4)] == [0o755, 0o700, 0o755]
+
+    run("repo", "keygen", tmp_path / "key")
+    run("publish", source, "site", "--repo", tmp_path / "published", "--sign-key", tmp_path / "key")
+    assert copies.mode(None, "--repo", tmp_path / "published/site") == 0o700
