@@ -114,8 +114,9 @@ def test_a_restored_canary_that_was_older_than_stable_is_promoted_only_by_its_nu
     assert channels(server) == {"stable": 1, "canary": 2}
     said = run("promote", "app", "--no-wait", server=server, codes=(5,)).stderr
     assert "its restored content is older" in said and "--if-version v2" in said and page(server) == "good"
-    run("deploy", "app:canary", tmp_path / "canary", "--once", server=server)
-    run("promote", "app", "--no-wait", "--if-version", "v2", server=server)
+    with BackgroundCommand(tmp_path, "deploy", "app:canary", tmp_path / "canary", server=server) as canary:
+        promote = ("promote", "app", "--no-wait", "--if-version", "v2")
+        canary.wait_until(lambda: run(*promote, server=server, codes=(0, 1)).returncode == 0, "the promotion")
     assert page(server) == "older"
 
 

@@ -72,6 +72,7 @@ def test_a_release_in_batches_reaches_a_machine_that_holds_at_a_detached_mirror(
             fleet.machine(name)
         wait_until(lambda: fleet.states() == {held: "failed", other: "current"} and is_held(held), 90, "the hold")
         assert fleet.live(held) == "lost"
-        assert "2 of 2 machines run v2" in fleet.publish("fix", "--batch=1").stdout
+        said = fleet.publish("fix", "--batch=1").stdout
+        assert "2 of 2 machines run v2" in said and "Undo" not in said, "no rollback leads to the lost version"
         assert fleet.starts()[-2:] == [(held, 2), (other, 2)]
         assert (fleet.live(held), fleet.live(other)) == ("fix", "fix")

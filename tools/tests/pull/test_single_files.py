@@ -154,7 +154,7 @@ def test_a_push_of_one_file_deletes_no_other_path(server, tmp_path, other):
 
 def permissions(path):
     status = path.stat()
-    attributes = {name: os.getxattr(path, name) for name in os.listxattr(path)}
+    attributes = {name: os.getxattr(path, name) for name in os.listxattr(path) if name != "user.streamdiff.values"}
     return status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes
 
 

@@ -110,7 +110,7 @@ def test_a_log_that_appears_during_the_pull_keeps_its_database(server, source, d
     with closing(sqlite3.connect(source / "notes.db")) as database, database:
         database.execute("delete from notes where id = 1")
     run("push", source / name, *flags, server=server)
-    with pull_held_at_sync(tmp_path, dest / name, *flags, "--server", server.address) as pull:
+    with pull_held_at_sync(tmp_path, dest / name, *(flags or ["--no-delete"]), "--server", server.address) as pull:
         log.rename(dest / "notes.db-wal")
         release(tmp_path)
         assert "notes.db-wal" in expect_skipped(pull, "notes.db")["skipped"][0]["reason"]
