@@ -46,7 +46,7 @@ struct NewerReleaseTests {
       try process.replica.submit(command, now: .zero) { _ in }
     }
     if baseline == .base {
-      #expect(error?.detail.hasSuffix("or remove, node 3 (node-3:1)") == true)
+      #expect(error?.detail.hasSuffix("or remove, member 3 (node-3:1)") == true)
     } else {
       #expect(error == process.replica.status.noLeader)
     }
@@ -141,7 +141,7 @@ struct NewerReleaseTests {
     lead(.heartbeat(Heartbeat(term: Term(2), commit: LogIndex(4), round: 1, shared: .zero)))
     #expect(process.replica.status.applied == LogIndex(2))
     let reason = try #require(process.replica.readOnly).detail
-    #expect(reason.contains("log entry 3") && reason.contains("start this replica with that release"))
+    #expect(reason.contains("log entry 3") && reason.contains("start this server with that release"))
 
     let last = EntryID(LogIndex(4), term: Term(2))
     let more = LogEntry(index: LogIndex(5), term: Term(2), payload: late)

@@ -144,7 +144,7 @@ struct ScrubTests {
     try alone.alter([([1, 0, 0, 0, 1] + Self.key(40), Array(repeating: 7, count: 100))])
     alone.run(for: Self.period)
     let alarm = try #require(alone.replica.status.alarm)
-    #expect(alarm.contains("key 1040") && alarm.contains("there is no other replica"))
+    #expect(alarm.contains("key 1040") && alarm.contains("there is no other member"))
     #expect(alone.replica.status.counters.damagedReads.value > 0 && alone.replica.status.withdrawal == nil)
     #expect(try alone.replica.store.get(Self.key(41), in: .default) != .absent(alone.replica.status.applied))
     try alone.put(40..<41)

@@ -245,7 +245,7 @@ final class ScrubWorker {
   }
 
   private static func alarm(_ damage: StorageError, hasPeers: Bool) -> String {
-    "the state is damaged, and \(hasPeers ? "no other replica can repair it now" : "there is no other replica"): \(damage.detail); "
+    "the state is damaged, and \(hasPeers ? "no other member can repair it now" : "there is no other member"): \(damage.detail); "
       + "`streamdiff verify --deep` lists all damage; follow \"Repair a single server\" in the manual"
   }
 }

@@ -35,6 +35,6 @@ import Testing
     guard let refusal else { return }
     // Any other code would stop the refused member.
     #expect(refusal.code == .foreign)
-    #expect(refusal.detail.hasPrefix("node 2 ") && refusal.detail.hasSuffix("upgrade it to 0.9.0 first"))
+    #expect(refusal.detail.hasPrefix("member 2 ") && refusal.detail.hasSuffix("upgrade it to 0.9.0 first"))
   }
 }

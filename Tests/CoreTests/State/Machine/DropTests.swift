@@ -59,7 +59,7 @@ struct DropTests {
     #expect(level.refusal(of: hello) == nil)
     hello.newestKind = 11
     #expect(FeatureLevel.base.refusal(of: hello) == nil)
-    #expect(level.refusal(of: hello)?.detail.contains("node 3") == true)
+    #expect(level.refusal(of: hello)?.detail.contains("member 3") == true)
   }
 }
 
