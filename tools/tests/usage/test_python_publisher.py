@@ -244,9 +244,10 @@ def test_it_alternates_with_publish_and_rollback(source, server):
     (source / "withdrawn").write_text("only in v2")
     run("publish", source, "site", "--no-wait", server=server)
     run("rollback", "site", "--no-wait", server=server)
-    assert "v2 (moved to an existing version)" in publish(source, server)
-    assert channels(server) == {1: [], 2: ["stable"]}
-    run("rollback", "site", "--no-wait", server=server)
+    assert "was withdrawn from stable" in refusal(source, server)
+    assert channels(server) == {1: ["stable"], 2: []}
+    assert "v2 (moved to an existing version)" in publish(source, server, "--channel", "canary")
+    assert channels(server) == {1: ["stable"], 2: ["canary"]}
     (source / "withdrawn").unlink()
     assert "v3 (new)" in publish(source, server, "--channel", "canary")
     assert channels(server) == {1: ["stable"], 2: [], 3: ["canary"]}
