@@ -100,6 +100,7 @@ def test_each_kind_of_edit_stays_until_the_next_pull(server: Server, tmp_path: P
     (tmp_path / "backup").hardlink_to(dest / "top/twin")
     if route == "partial-patch":
         write_tree(dest, {"top/twin": b"edited before the pull"})
+        pulling = ["--delete"]
     if route == "cached":
         wait_until_cacheable()
         run("pull", dest, *source)
