@@ -27,6 +27,7 @@ import mixed_patches
 import mixed_pulls
 import mixed_repositories
 import mixed_rollouts
+import mixed_sites
 import mixed_upgrades
 import mixed_verbs
 import mixed_verdicts
@@ -186,6 +187,10 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "tokens: revocations in a mixed group": (mixed_verbs.check_revocations, OLD),
     "tokens: joined and restored setups": (mixed_verbs.check_later_setups, OLD),
     "tokens: an emptied first host and a forced survivor": (mixed_verbs.check_lost_hosts, OLD),
+    "sites: an old machine and an old publisher": (mixed_sites.check_old_clients, OLD),
+    "sites: old members are demoted, and superseded": (mixed_sites.check_old_former_members, OLD, NEW),
+    "sites: new clients refuse an old east": (mixed_sites.check_old_east, OLD),
+    "sites: an old member beside a bar": (mixed_sites.check_old_removed_member, OLD),
     "batches: old server": (mixed_rollouts.check_batches, OLD, NEW),
     "batches: new server": (mixed_rollouts.check_batches, NEW, OLD),
     "batches: a new leader continues": (mixed_rollouts.check_change_of_leader, OLD, NEW),
@@ -199,6 +204,7 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "first copies: new server": (mixed_deployments.check_first_copies, NEW, OLD),
     "repository: verbs, old creator": (mixed_rollouts.check_repository, OLD, NEW),
     "repository: verbs, new creator": (mixed_rollouts.check_repository, NEW, OLD),
+    "repository: a private directory": (mixed_repositories.check_private_directory, OLD),
     "repository: a repack": (mixed_repositories.check_repacked, OLD, NEW),
     "repository: old readers behind a cache": (mixed_repositories.check_old_readers, OLD),
     "repository: a hotfix beside an old prune": (mixed_repositories.check_old_prune, OLD),

@@ -155,3 +155,19 @@ def check_old_prune(work: Path, old: Path) -> None:
             run("deploy", target, machine, *fleet.reading, "--once", binary=old)
             require_data(read_tree(machine / "current") == read_tree(fleet.build), f"hotfix {number} differs")
     require(overlaps == {0, 1}, "no prune has overtaken a hotfix, or none the release of a new channel")
+
+
+def check_private_directory(work: Path, old: Path) -> None:
+    """The old release reads, verifies and continues a repository that records the mode of a private directory."""
+    with RepositoryFleet(work, work / "releases") as fleet:
+        write_tree(fleet.build, {"page": b""}).chmod(0o700)
+        fleet.publish("private")
+        run("pull", work / "copy", "--repo", fleet.url)
+        require((work / "copy").stat().st_mode & 0o777 == 0o700, "the repository has not recorded the mode")
+        run("deploy", "app", work / "web", "--once", *fleet.reading, binary=old)
+        require_data(fleet.live("web") == "private", f"the old machine runs {fleet.live('web')}")
+        run("publish", write_tree(fleet.build, {"page": b"later"}), "app", *fleet.writing, binary=old)
+        run("repo", "verify", fleet.url, binary=old)
+        run("repo", "verify", fleet.url)
+        run("deploy", "app", work / "web", "--once", *fleet.reading)
+        require_data(fleet.live("web") == "later", f"the new machine runs {fleet.live('web')}")
