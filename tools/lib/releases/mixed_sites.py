@@ -8,7 +8,7 @@ from local_files import write_tree
 from member_patches import lead
 from retries import eventually
 from streamdiff_tools import require, require_data, run, run_json, wait_until
-from token_group import copy_setup, key_reads
+from token_group import key_reads
 from two_sites import KEYSPACE, TwoSites
 from versions import mixed_group
 
@@ -36,10 +36,9 @@ def check_old_clients(work: Path, old: Path) -> None:
             ship(f"member {voter.node} votes")
 
         sites.await_agreement()
-        lost = copy_setup(east, work / "lost")
         east.kill()
         west.force()
-        wait_until(lambda: not key_reads(west, lost), 60, "the bar")
+        wait_until(lambda: not key_reads(west, east.setup), 60, "the bar")
         ship("hotfix")
         east.start()
         wait_until(lambda: "is fenced" in east.log_text(), 60, "the fence")
