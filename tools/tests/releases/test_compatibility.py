@@ -12,10 +12,11 @@ import sys
 import tarfile
 from pathlib import Path
 
+import pytest
+
 import former_release
 import output_scenarios
 import public_interface
-import pytest
 import recorded_channel
 import recorded_failures
 import recorded_first_copy

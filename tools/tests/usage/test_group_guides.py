@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 
 import pytest
+
 from manual_pages import MANUAL, section
 from page_examples import matches, steps_of
 from private_host import PrivateHost, private_host

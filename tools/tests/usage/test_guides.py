@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from generated_weights import fine_tuned, numbers
 from local_files import write_tree
 from manual_pages import MANUAL

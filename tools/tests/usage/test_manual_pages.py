@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
+
 from local_files import write_tree
 from manual_pages import DESIGN, MANUAL, manual_pages
 from streamdiff_tools import ROOT

@@ -1,6 +1,7 @@
 """The commands that the documentation mentions in its prose, tables and blocks exist, and take those arguments."""
 
 import pytest
+
 from manual_pages import manual_pages
 from mentioned_commands import faulty_commands
 from streamdiff_tools import ROOT

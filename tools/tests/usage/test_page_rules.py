@@ -1,6 +1,7 @@
 """The manual keeps the rules of `page_rules`, and each rule finds a planted fault."""
 
 import pytest
+
 from declared_metrics import swift_sources
 from manual_pages import MANUAL
 from page_rules import (

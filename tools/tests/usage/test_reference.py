@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import pytest
+
 from command_tree import command_flags
 from commands_page import commands_page
 from declared_metrics import COMPOSED, Alarm, Metric, alarms_in, metrics_in, swift_sources
