@@ -209,7 +209,7 @@ import Testing
 
   @Test("a probe fails if there is no room for its level")
   func noRoom() throws {
-    let probe = CodecProbe(pool: CodecPool(CodecBudget(bytes: 2 << 20, contexts: 1)))
+    let probe = CodecProbe(pool: CodecPool(CodecBudget(bytes: 3 << 20, contexts: 1)))
     let error = #expect(throws: CodecError.self) { try probe.measure(Self.text.span.bytes, level: 12) }
     #expect(error?.code == .noRoom)
     #expect(try probe.measure(Self.text.span.bytes, level: 3) > 0)

@@ -142,7 +142,9 @@ import Testing
       server.machines[offset].report.failure = .init(.held, at: restored, message: "")
       server.machines[offset].report.running = .init(version: 3, root: ReleaseContent(id: 9).root)
     }
-    #expect(publish(3).machine.undo?.version.number == 2 && server.marks.isEmpty)
+    // A rollback would not lead back to what the machines ran, so the job offers none.
+    #expect(publish(3).machine.undo == nil)
+    #expect(server.marks.isEmpty && server.version(of: .stable) == 3)
   }
 
   @Test func batchesRefuseOnlyToReleaseAllHoldsAtOnce() {
