@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from background_command import BackgroundCommand
+from idle_processes import wait_until_idle
 from proxy_faults import Hold
 from streamdiff_tools import run, run_json
 from tcp_proxy import Proxy
@@ -28,6 +29,8 @@ def stop_halfway(work, server, dest, *flags, stop=signal.SIGKILL):
     with Proxy(server.address, hold) as proxy, BackgroundCommand(work, *words, server=proxy) as pull:
         hold.wait()
         pull.wait_until(lambda: sum(each.stat().st_size for each in dest.parent.glob(".*")) > 6e6, "the journal")
+        # A kill during the last write would tear a whole chunk off the journal.
+        wait_until_idle(pull.process.pid)
         pull.process.send_signal(stop)
         pull.process.wait(60)
     (journal,) = dest.parent.glob(".*")

@@ -334,7 +334,7 @@ def read_only(server, work):
         (new / "kept").write_text("old")
         (new / "changed").write_text("new")
         run("push", new, "--keyspace", "mounted", server=server)
-        done = run("pull", folder, "--keyspace", "mounted", server=server, codes=(1,))
+        done = run("pull", folder, "--keyspace", "mounted", "--delete", server=server, codes=(1,))
         require("changed" in done.stderr and "Read-only" in done.stderr, f"pull: {done.stderr}")
         run("put", "a", "b", "--keyspace", "line", server=server)
         done = run("pull", folder / "lines.ndjson", "--keyspace", "line", server=server, codes=(1,))
