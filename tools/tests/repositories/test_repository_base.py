@@ -34,7 +34,7 @@ def push(repo, source, *flags):
 
 
 def check_patch(repo, dest, files):
-    result = repo.pull(dest)
+    result = repo.pull(dest, "--delete")
     assert (result["patches"], result.get("patch_failure")) == (1, None) and read_tree(dest) == files
     assert result["bytes_received"] < SIZE // 10
 
