@@ -46,9 +46,11 @@ def pulled(server, dest, *flags):
     return read_tree(dest)
 
 
+@pytest.mark.alone
 @pytest.mark.main_rows("atomic")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "atomic"])
 def test_each_member_writes_a_piece_once(flags, group, tmp_path):
+    """This needs prompt commits. After a late one the leader makes entries that are too small for a follower's pack."""
     source, leader = tree(tmp_path / "source", 12), group.leader()
     before = [written_bytes(member) for member in group.replicas]
     eventually("push", source, *WHOLE_CHUNKS, *flags, server=group)
