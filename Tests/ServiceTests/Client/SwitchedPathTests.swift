@@ -109,6 +109,9 @@ import Testing
       _ = try await client.push(source + path, options: pushing)
       var options = PullOptions()
       options.format = format
+      // No pull wrote the release, so replacing its files takes consent.
+      options.deletesOtherFiles = isDirectory
+      options.deletions = .allowed
       let observer = PhaseHook(atScan: false) { self.switchToNew(kind) }
       _ = try await PullDriver(
         ServerSource(client, .default, at: nil), to: .path(current + path), options, observer

@@ -95,7 +95,11 @@ struct CapabilityWarningTests {
       ]
       try TreeFixture.write(tree, at: next)
       _ = try await client.push(next)
-      let said = try await warnings { _ = try await client.pull(to: source, onWarning: $0) }
+      var options = PullOptions()
+      options.deletesOtherFiles = true
+      let said = try await warnings { [options] in
+        _ = try await client.pull(to: source, options: options, onWarning: $0)
+      }
       #expect(said == ["bin/serve: the pull did not keep its capabilities"])
       let pulled = try await DirectorySource.scan(source)
       #expect(pulled.capabilityFiles.isEmpty)
