@@ -96,7 +96,7 @@ static void put_watch(Message *request, const Follower *follower) {
 }
 
 static void put_hello(Message *request, const Follower *follower) {
-  Message hello = {0};
+  Message hello = {0}, pull = {0};
   put_number(&hello, 1, 2);  // receiver
   put_number(&hello, 2, 1);
   put_text(&hello, 3, "default");
@@ -108,7 +108,10 @@ static void put_hello(Message *request, const Follower *follower) {
   put_number(&hello, 20, 1);
   put_number(&hello, 21, 1);
   put_number(&hello, 29, 1);
-  put_bytes(&hello, 30, "\x08\1\x10\1\x18\1\x20\1", 8);  // all four flags of a PullRequest
+  // The server sends patches only to a receiver whose PullRequest takes every kind of frame.
+  static const unsigned flags[] = {1, 2, 3, 4, 5, 12, 13, 14};
+  for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) put_number(&pull, flags[i], 1);
+  put_bytes(&hello, 30, pull.data, pull.size);
   put_bytes(request, 6, hello.data, hello.size);
 }
 
@@ -166,6 +169,7 @@ static void begin(Follower *follower, Method method) {
     }
   }
   add_header(&headers, "streamdiff-redirect", "yes");
+  add_header(&headers, "streamdiff-succession", "00");
   char version[24], root[65];
   if (method == SYNC) {
     snprintf(version, sizeof version, "v%lu", follower->pulled.version);
