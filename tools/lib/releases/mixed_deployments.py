@@ -7,7 +7,7 @@ from typing import Any
 from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
 from local_files import write_tree
-from streamdiff_tools import Server, require, run, status
+from streamdiff_tools import Server, require, run, status, wait_until
 
 SIZE = 300_000
 
@@ -108,5 +108,9 @@ def check_first_copies(work: Path, server_binary: Path, client_binary: Path) -> 
             done = run("deploy", "app", dest, "--once", "--json", server=server, binary=client_binary)
             require(read_tree(dest / "current") == files, f"machine {number} has other files")
             require("patch_fallback" not in done.stdout and not done.stderr, f"{done.stdout}{done.stderr}")
+            if number == 1:
+                wait_until(lambda: status(server)["counters"]["patches_encoded"], 60, "the shared copy")
+            if number > 1:
+                require(json.loads(done.stdout)["patches"] == 1, f"machine {number} took no patch: {done.stdout}")
         counters = status(server)["counters"]
         require((counters["requests_ok_pull"], counters["patches_encoded"]) == (4, 1), f"the counters are {counters}")

@@ -166,6 +166,11 @@ def check_tokens(work: Path, issuer: Path, other: Path) -> None:
         require(cause in said, f"{words} was refused for another cause than {cause!r}: {said}")
 
     operator = issue(issuer, "operator", "init", f"127.0.0.1:{server.port}")
+    # The issuer's server runs first, as before an upgrade. A setup of 0.9.0 without data would need `init --empty`.
+    first = Server(work / "setup/data", setup, binary=issuer)
+    first.port = server.port
+    with first:
+        run("status", "--wait", operator, binary=issuer)
     deploy = ("deploy", "site", work / "dest", "--once")
     with mock.patch.dict(os.environ, XDG_CONFIG_HOME=str(work / "config")), server:
         run("login", operator, binary=issuer)
