@@ -221,6 +221,9 @@ def test_a_round_trip_of_over_two_seconds_is_no_failure(tmp_path):
     with Lab("--rtt", "2200ms") as lab, SplitGroup(tmp_path, lab, ("--election", "2s")) as group:
         far, *near = group.replicas
         addresses = [member.address for member in near] + [f"{lab.right.address}:1"]
+        # The first election can take longer than a client waits for a leader.
+        with lab.right.entered():
+            wait_until(lambda: any((group.observe(m) or {}).get("role") == "leader" for m in near), 90, "a leader")
         with lab.left.entered():
             run("put", "k", "v", server=SimpleNamespace(address=",".join(addresses), client_flags=("--insecure",)))
             wait_until(lambda: (group.observe(far) or {}).get("applied"), 90, "the distant member to get entries")

@@ -138,7 +138,11 @@ def watch_terminal(screen, shown, pattern):
     return shown
 
 
-def test_a_terminal_shows_the_total_and_the_time_left(server, source, tmp_path):
+def test_a_terminal_shows_the_total_and_the_time_left(server, tmp_path):
+    # An empty DEST gets content at once, and the proxy might hold the answer about the server's history behind that.
+    run("push", write_tree(tmp_path / "source", {"first": b"1"}), "--atomic", server=server)
+    run("pull", tmp_path / "dest", NEWEST, server=server)
+    run("push", write_tree(tmp_path / "source", OLD), "--atomic", server=server)
     holds = [Hold(500_000, replies=True), Hold(1_000_000, replies=True)]
     frames = [rb"receiving  \S+ kB of 2.0 MB  \d+ %", rb"of 2.0 MB  \d+ %  \S+ k?M?B/s  \d+:\d\d left  \[#+-+\]"]
     screen, terminal = pty.openpty()
