@@ -137,10 +137,17 @@ def test_every_foreign_file_is_found_whole(tmp_path, server, small_disk, seed):
                 history.roll_back()
             chance.choice([history.pull, history.pull, history.pull_and_kill, history.pull_on_full_disk])()
             history.check(step)
-        assert all(history.seen[event] for event in ("killed", "full", "held")), history.seen
 
         history.publish(lifts=True)
         done = history.run(history.commands()[0])
         assert done.returncode == 0, done.stderr
         assert read_tree(history.current).items() >= history.versions[max(history.versions)].items()
         history.check("the last")
+
+        # The random steps of some seeds cause no hold.
+        history.in_deployment["last.db"] = history.content("last.db")
+        write_tree(history.current, {"last.db": history.in_deployment["last.db"]})
+        history.publish(lifts=False)
+        assert "SQLite database" in history.run(history.commands()[0]).stderr
+        history.check("the hold")
+        assert all(history.seen[event] for event in ("killed", "full", "held")), history.seen

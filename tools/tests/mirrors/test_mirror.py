@@ -259,7 +259,7 @@ def test_files_stay_complete_when_rounds_are_cut(tmp_path, server, target, delta
     mirror(server, target)
 
     def complete_files():
-        files = pulled(target, tmp_path)
+        files = pulled(target, tmp_path, "--accept-loss")
         assert all(content in (old.get(name), new.get(name)) for name, content in files.items())
         assert {"c", "d"} <= files.keys()
         return files
