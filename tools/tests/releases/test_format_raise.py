@@ -95,6 +95,8 @@ def test_check_expires_no_key_of_a_recorded_directory(tmp_path):
     assert flushed["entries"] == len(json.loads((tmp_path / "deadlines.json").read_text())["flushed"]) + 2
 
 
+# After a late commit, the leader sends entries that are too small for a follower's pack.
+@pytest.mark.alone
 def test_a_recorded_group_is_raised_and_commits_the_newest_level_once(tmp_path):
     unpack(FIXTURES / "dbcb328/group.tar.xz", tmp_path)
     with recorded_ports():
