@@ -266,7 +266,7 @@ final class ClientConnection: HTTP2Connection {
     }
     let trailers = if case .answered(_, let trailers) = end { trailers } else { Metadata() }
     call.pipe.endReceiving(failure: failure, trailers: trailers)
-    call.pipe.endSending(failure ?? RPCError(.failedPrecondition, "the server has ended the call with OK"))
+    call.pipe.endSending(after: failure)
     if !call.hasHalfClosed { session.reset(call.stream, .cancel) }
   }
 

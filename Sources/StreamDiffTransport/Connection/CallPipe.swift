@@ -61,6 +61,8 @@ final class CallPipe: Sendable {
     /// Whether the queue counts as full until the loop has taken its messages.
     var awaitsLoop = false
     var sendEnd: RPCError?
+    /// Whether the server has ended the call with OK.
+    var hasSucceeded: Bool = false
     var writers: [Writer] = []
     var lastTicket: UInt64 = 0
     var head = Metadata()
@@ -199,8 +201,9 @@ final class CallPipe: Sendable {
     guard mustWait else { return }
     await suspendWriter { state in state.isSendQueueFull }
     // The message is queued. A cancelled task must not go on to queue more and more.
-    let (end, isFull) = state.withLock { ($0.sendEnd, $0.isSendQueueFull) }
-    if let end { throw end }
+    let (end, isFull, hasSucceeded) = state.withLock { ($0.sendEnd, $0.isSendQueueFull, $0.hasSucceeded) }
+    // The server may have taken this message, and completed the call, before the task has run again.
+    if let end, !hasSucceeded { throw end }
     if isFull { try Self.checkCancellation() }
   }
 
@@ -347,8 +350,13 @@ final class CallPipe: Sendable {
   }
 
   /// Ends the sending side alone: received messages are still there to be taken.
-  func endSending(_ error: RPCError) {
-    update { $0.sendEnd = $0.sendEnd ?? error }
+  /// - Parameter failure: `nil` if the server has ended the call with OK.
+  func endSending(after failure: RPCError?) {
+    update { state in
+      state.hasSucceeded = failure == nil
+      let end = failure ?? RPCError(.failedPrecondition, "the server has ended the call with OK")
+      state.sendEnd = state.sendEnd ?? end
+    }
   }
 
   /// Ends the call at once in both directions; messages that were not taken are dropped.

@@ -96,6 +96,25 @@ import Testing
     }
   }
 
+  @Test("a send that waits for room succeeds if the server completes the call, and a later one fails")
+  func completionWhileWaiting() async throws {
+    var limits = RPCLimits()
+    limits.messageBytes = 64 << 10
+    limits.streamWindow = 128 << 10
+    limits.sendQueueBytes = 2 << 20
+    let methods: [String: RPCHandler] = ["/test.Test/First": .stream { _ = try await $0.next() }]
+    try await withRPC(methods, limits: limits, clientLimits: limits) { _, client in
+      let call = try await client.open("/test.Test/First")
+      // On the connection's loop, nothing leaves before the task waits.
+      try await withTaskExecutorPreference(client.executor) {
+        while call.offer(pattern(32 << 10)) {}
+        try await call.send(pattern(32 << 10))
+      }
+      #expect(try await call.next() == nil)
+      await #expect(throws: RPCError.self) { try await call.send(text("late")) }
+    }
+  }
+
   @Test("a sender waits while its messages are not taken, and goes on when they are")
   func backPressure() async throws {
     var limits = RPCLimits()
