@@ -20,10 +20,18 @@ struct PackedGroupTests {
       }
     }
     // One seed, as in a debug build or a replay, need not meet every fault.
-    let rare: Set<PackEvent> = [.trustedClone, .abandonedCopy, .packBesideMissing, .rottenLog]
+    let rare: Set<PackEvent> = [.trustedClone, .abandonedCopy, .packBesideMissing, .rottenLog, .halt]
     let expected =
       seeds.count > 5
       ? PackEvent.allCases.filter { !rare.contains($0) } : [.placedByLeader, .removalBesideView]
     #expect(seeds.isEmpty || expected.allSatisfy { counts[$0] != nil }, "\(counts)")
+  }
+
+  /// About one seed in a hundred has such a halt. If a change of the simulation moves it, find another seed.
+  @Test("a group recovers after a damaged pack has halted a member")
+  func halt() throws {
+    var group = try VirtualGroup(replicas: 3, usesPacks: true, seed: Seed(68))
+    try group.run(for: .seconds(30))
+    #expect(group.packCounts[.halt] != nil, "\(group.packCounts)")
   }
 }
