@@ -159,6 +159,8 @@ def test_a_kill_at_each_step_of_the_raise_loses_nothing(name, tmp_path):
     run("check", "--data-dir", server.data_dir)
     with server:
         recording.assert_content(server, tmp_path)
+        # Otherwise the collector may remove the recording's garbage while the packs are measured.
+        run("compact", server=server)
         assert_releases_go_to_packs(server, [server], tmp_path)
         assert level_entries(server) == 1
         assert_stops_sound(server)
