@@ -222,7 +222,7 @@ let package = Package(
     .target(
       name: "ReleasedAPI",
       dependencies: ["StreamDiffSync", "StreamDiffService", .product(name: "Logging", package: "swift-log")],
-      path: "Tests/Fixtures/5953f4fc/API", packageAccess: false),
+      path: "Tests/Fixtures/ecb5b21c/API", packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",

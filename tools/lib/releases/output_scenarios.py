@@ -228,6 +228,7 @@ def _members(outputs: Outputs, group: Group, work: Path) -> None:
     with Server(work / "node-4", "--join", "--node-id=4") as joining:
         outputs.run("member add", f"4={joining.address}", server=group)
         outputs.run("member promote", 4, server=group)
+        outputs.run("member demote", 4, server=group)
         outputs.run("member remove", 4, server=group)
     group.replicas[0].stop()
     outputs.run("check --data-dir", group.replicas[0].data_dir)

@@ -8,8 +8,8 @@ from replica_group import Group
 from retries import eventually
 from streamdiff_tools import ROOT, Server, cache_directory, run, scratch, wait_until
 
-FORMER_RELEASE = "0.9.0"
-FORMER_COMMIT = "5953f4fc"
+FORMER_RELEASE = "0.10.0"
+FORMER_COMMIT = "ecb5b21c"
 
 
 def binary_of(revision: str) -> Path:

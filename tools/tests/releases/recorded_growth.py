@@ -71,10 +71,15 @@ def record(folder, work):
     pack(folder / ARCHIVE, work, *NAMES, "state", "dest", *(path.name for path in work.glob("*.token")))
 
 
-def grown_group(work):
+def move_setups(work):
+    """Points each setup to its data directory where it has been unpacked."""
     for settings in work.glob("*/server.conf"):
         moved = f'data-dir = "{settings.parent}/data"'
         settings.write_text(re.sub("^data-dir = .*", moved, settings.read_text(), flags=re.MULTILINE))
+
+
+def grown_group(work):
+    move_setups(work)
     operator = token(work, "operator")
     with hosts(work) as (first, second, third):
         second.start()

@@ -1,6 +1,6 @@
 """The stored data of every release still works, and the changelog names all that was removed since the newest one.
 
-To record a release, run this file as root in its checkout, or with its STREAMDIFF_BIN while Protos is unchanged:
+To record a release, run this file as root in its checkout:
   tools/python tools/tests/releases/test_compatibility.py Tests/Fixtures/COMMIT
 """
 
@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import former_release
+import module_sizes
 import output_scenarios
 import public_interface
 import recorded_channel
@@ -23,16 +24,20 @@ import recorded_first_copy
 import recorded_fleet
 import recorded_growth
 import recorded_halt
+import recorded_hold
 import recorded_host
 import recorded_journal
 import recorded_kept_trees
+import recorded_ledger
 import recorded_mirror
 import recorded_patches
 import recorded_publisher
+import recorded_pull
 import recorded_receipts
 import recorded_rekey
 import recorded_reports
 import recorded_rollout
+import recorded_successor
 import removals
 import snapshots
 import verb_scenarios
@@ -92,6 +97,7 @@ RECORDINGS = [
     *(recorded_channel, recorded_failures, recorded_fleet, recorded_growth, recorded_halt, recorded_mirror),
     *(recorded_patches, recorded_publisher, recorded_rekey, recorded_reports, recorded_rollout),
     *(recorded_first_copy, recorded_journal, recorded_kept_trees, recorded_receipts),
+    *(recorded_hold, recorded_ledger, recorded_pull, recorded_successor),
 ]
 # Without `--all`, a part runs for the newest release, or for the one named here. `None` marks a part whose formats
 # another test opens, from the fixture in the comment.
@@ -106,6 +112,8 @@ MAIN_RELEASE = {
     recorded_halt.rollback_ends_the_halt: None,  # the same archive, in fix_ends_the_halt
     recorded_halt.saved_halt: None,  # the bytes in DeploymentTests
     recorded_host.setup_and_tokens: "c9b7befb",  # the only setup without token records
+    recorded_ledger.ledger_of_a_repository: None,  # repository-ledger
+    recorded_ledger.ledger_of_a_server: None,  # format-12
     recorded_mirror.mirror_attaches_again: None,  # the same archive, in failover_and_failback
     recorded_rekey.replaced_key: None,  # rekeyed-1
     recorded_rollout.rollout_finishes: None,  # format-11
@@ -152,18 +160,22 @@ def test_the_changelog_names_removed_commands_and_protos(tmp_path):
     check_removals(tmp_path, "commands.txt", "protos.txt")
 
 
+@pytest.mark.quick
 def test_the_changelog_names_removed_json_fields_and_metrics(tmp_path):
     check_removals(tmp_path, "json-fields.txt", "metrics.txt")
 
 
+@pytest.mark.quick
 def test_the_reference_describes_every_printed_json_field():
     assert undescribed((MANUAL / "Reference.md").read_text(), outputs().json) == []
 
 
+@pytest.mark.quick
 def test_released_push_is_accepted(tmp_path):
     former_release.old_client(FIXTURES / FORMER_COMMIT, tmp_path)
 
 
+@pytest.mark.quick
 @pytest.mark.main_rows("0.1.0", FORMER_COMMIT)
 @pytest.mark.parametrize("release", releases_with(former_release.EXPECTED))
 def test_released_server_opens_and_accepts_writes(release, tmp_path):
@@ -387,6 +399,7 @@ def record(folder):
         with scratch() as work:
             record_data(folder, Path(work))
     record_interfaces(folder)
+    module_sizes.record(folder, ROOT, run("--version").stdout.split()[0])
 
 
 def record_interfaces(folder):
