@@ -1,9 +1,14 @@
 #include "CIPSecMB.h"
 
-#if defined(__x86_64__) && __has_include(<intel-ipsec-mb.h>)
+#if defined(__x86_64__) && __has_include(<intel-ipsec-mb.h>) && __has_include(<sys/platform/x86.h>)
+#include <intel-ipsec-mb.h>
+#endif
+
+// The library is optional, so any release but those that this file is written for counts as absent. Release 3 hides the
+// structure of its manager.
+#if defined(IMB_VERSION_NUM) && IMB_VERSION_NUM >= 0x10300 && IMB_VERSION_NUM < 0x30000
 
 #include <dlfcn.h>
-#include <intel-ipsec-mb.h>
 #include <stdio.h>
 #include <sys/platform/x86.h>
 
@@ -91,7 +96,7 @@ bool streamdiff_lanes_hash(struct streamdiff_lanes *lanes, const struct streamdi
 
 const char *streamdiff_lanes_load(void) {
 #ifdef __x86_64__
-  return "this program was built without libipsec-mb";
+  return "this program was built without libipsec-mb 1.3 to 2";
 #else
   return "this architecture has no other method";
 #endif

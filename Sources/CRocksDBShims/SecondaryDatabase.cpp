@@ -5,6 +5,7 @@
 #include <rocksdb/file_system.h>
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/options_util.h>
+#include <rocksdb/version.h>
 
 #include <algorithm>
 #include <cstring>
@@ -133,7 +134,11 @@ char *streamdiff_secondary_open(const char *path, const char *family, bool follo
     if (each.name != family) secondary->other_families += (secondary->other_families.empty() ? "" : ", ") + each.name;
   }
 
+#if ROCKSDB_MAJOR >= 11
+  std::unique_ptr<DB> db;
+#else
   DB *db = nullptr;
+#endif
   std::vector<ColumnFamilyHandle *> handles;
   // The secondary's own path would only hold its LOG file.
   Status status = follows ? DB::OpenAsSecondary(options, path, "", families, &handles, &db)
@@ -141,11 +146,11 @@ char *streamdiff_secondary_open(const char *path, const char *family, bool follo
   const auto &logs = secondary->files->replayed_logs;
   // RocksDB does not say which WAL file it could not replay.
   if (!status.ok()) return strdup((status.ToString() + (logs.empty() ? "" : " in " + logs.back())).c_str());
-  secondary->db.reset(db);
+  secondary->db = std::unique_ptr<DB>(std::move(db));
   for (auto *handle : handles) secondary->handles.emplace_back(handle);
 
   ColumnFamilyMetaData contents;
-  db->GetColumnFamilyMetaData(handles.back(), &contents);
+  secondary->db->GetColumnFamilyMetaData(handles.back(), &contents);
   if (follows && !contents.blob_files.empty()) return message(Status::TryAgain("the first blob file has appeared"));
   status = check_blob_files(*secondary->env, path, contents);
   if (!status.ok()) return message(status);
