@@ -56,9 +56,34 @@ struct RedisCommand: Sendable {
   }
 }
 
+/// Builds replies as hiredis does, but refuses deeply nested arrays. Converting and freeing a reply both recurse, and hiredis
+/// 1.2 sets no limit of its own.
+private enum BoundedReplies {
+  static let maximumDepth: Int = 7
+
+  private static let standard: redisReplyObjectFunctions = {
+    let reader: UnsafeMutablePointer<redisReader> = redisReaderCreate()
+    defer { redisReaderFree(reader) }
+    return reader.pointee.fn.pointee
+  }()
+
+  /// Never freed.
+  nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions> = {
+    let functions = UnsafeMutablePointer<redisReplyObjectFunctions>.allocate(capacity: 1)
+    functions.initialize(to: standard)
+    functions.pointee.createArray = { task, count in
+      let levels = sequence(first: task!) { UnsafePointer($0.pointee.parent) }
+      guard Array(levels).count <= BoundedReplies.maximumDepth else { return nil }
+      return BoundedReplies.standard.createArray(task, count)
+    }
+    return functions
+  }()
+}
+
 /// hiredis's incremental parser. It cannot be used after an error.
 package struct RedisParser: ~Copyable {
-  private let reader: UnsafeMutablePointer<redisReader> = redisReaderCreate()
+  private let reader: UnsafeMutablePointer<redisReader> = redisReaderCreateWithFunctions(
+    BoundedReplies.functions)
   private let maximumReplyBytes: Int = 64 << 20
   private var incompleteBytes = 0
 
@@ -90,7 +115,7 @@ package struct RedisParser: ~Copyable {
     return replies
   }
 
-  /// hiredis limits the nesting of arrays, and so this recursion.
+  /// `BoundedReplies` limits this recursion.
   private static func convert(_ reply: redisReply) -> RedisReply {
     switch reply.type {
     case REDIS_REPLY_INTEGER: .integer(Int(reply.integer))

@@ -94,6 +94,13 @@ struct StoreDriverTests {
     }
   }
 
+  @Test("a reply may have seven levels of arrays", arguments: [7, 8, 1_000_000])
+  func nestedReply(depth: Int) {
+    var parser = RedisParser()
+    let replies = try? parser.parse(ByteBuffer(string: String(repeating: "*1\r\n", count: depth) + ":1\r\n"))
+    #expect(replies?.count == (depth == 7 ? 1 : nil))
+  }
+
   @Test("a key that changes while it is read is queued again, behind the keys that were not read")
   func requeue() async throws {
     let queue = ChangeQueue()
