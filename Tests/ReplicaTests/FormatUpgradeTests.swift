@@ -15,7 +15,7 @@ struct FormerDirectory: Sendable {
   }
 
   static func raised(mode: String) -> [String: String] {
-    Self(format: 11, ["mode": mode, "layout": "packs", "history-layout": "packs"]).files
+    Self(format: 12, ["mode": mode, "layout": "packs", "history-layout": "packs"]).files
   }
 
   static func files(on disk: VirtualDisk) -> [String: String] {
@@ -141,22 +141,6 @@ struct FormatUpgradeTests {
     let drop = try server.apply(.dropKeyspace(.default, id: keyspace.id))
     #expect(drop.index == deletion.index + 2 && server.replica.store.keyspaces.isEmpty)
     expectRaised(server, on: disk)
-  }
-
-  @Test("the directory gets format 12 with the ledger's level, and not before")
-  func ledgerFormat() throws {
-    let disk = VirtualDisk(seed: 1)
-    let server = try SteppedServer(Self.configuration(on: disk))
-    expectRaised(server, on: disk)
-    #expect(server.replica.mayUse(.ledger, now: .zero))
-    try server.apply(.version(VersionCommand(.default, .amend(LedgerAmendment(ReleaseLedger())))))
-    #expect(server.replica.store.featureLevel == .ledger)
-    #expect(FormerDirectory.files(on: disk)["format"] == "streamdiff data 12")
-    try server.stop()
-    disk.kill()
-    let restarted = try SteppedServer(Self.configuration(on: disk))
-    #expect(restarted.replica.store.featureLevel == .ledger)
-    #expect(FormerDirectory.files(on: disk)["format"] == "streamdiff data 12")
   }
 
   @Test("a level above the baseline is logged right before the first command that requires it")

@@ -52,21 +52,6 @@ struct NewerReleaseTests {
     }
   }
 
-  @Test("a group with a member of an older release does without the ledger")
-  func mixedGroup() throws {
-    let disk = VirtualDisk(seed: 1)
-    try Self.found(on: disk)
-    let configuration = ReplicaConfiguration(directory: "data", on: disk)
-    let process = try VirtualProcess(opening: configuration, on: VirtualClock(), number: 0, links: Sent())
-    #expect(!process.replica.mayUse(.ledger, now: .zero))
-    let amendment = VersionCommand(.default, .amend(LedgerAmendment(ReleaseLedger())))
-    let error = #expect(throws: ReplicaError.self) {
-      try process.replica.submit(.version(amendment), now: .zero) { _ in }
-    }
-    #expect(error?.detail.contains("feature level 7") == true)
-    #expect(FormerDirectory.files(on: disk)["format"] == "streamdiff data 11")
-  }
-
   @Test("a follower logs no level before it has raised its directory, and reports no room until then")
   func levelBeforeRaise() throws {
     let (disk, clock, links) = (VirtualDisk(seed: 1), VirtualClock(), Sent())

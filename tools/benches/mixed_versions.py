@@ -70,9 +70,7 @@ class Workload:
         for source in (self.tree, self.lines):
             keyspace = ("--keyspace", source.stem)
             run("push", source, *keyspace, server=server, binary=writer)
-            # This build has no record of the files that the former release has pulled.
-            deleting = ["--delete"] if reader == BINARY and source == self.tree else []
-            run("pull", source.with_stem("copy"), *keyspace, *deleting, server=server, binary=reader)
+            run("pull", source.with_stem("copy"), *keyspace, server=server, binary=reader)
             run("verify", source, *keyspace, server=server, binary=reader)
         compared = subprocess.run(["diff", "-rq", "--no-dereference", self.tree, self.tree.with_stem("copy")])
         require(compared.returncode == 0, "the pulled directory differs")
@@ -128,16 +126,11 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "bytes: a repository's two writers, reader": (mixed_bytes.check_costs, OLD, NEW, mixed_bytes.repository_costs, 3),
     "downgrade: a new directory": (mixed_upgrades.check_downgrade, OLD, NEW, NEW),
     "downgrade: a raised directory": (mixed_upgrades.check_downgrade, OLD, NEW, OLD),
-    "downgrade: a raised directory, once without packs": (mixed_upgrades.check_downgrade, OLD, NEW, OLD, "--no-packs"),
     "rolling upgrade: an old group": (mixed_upgrades.check_rolling_upgrade, OLD, NEW),
-    "rolling upgrade: an old group without packs": (mixed_upgrades.check_rolling_upgrade, OLD, NEW, "--no-packs"),
     "rolling upgrade: a new group": (mixed_upgrades.check_rolling_upgrade, NEW, OLD),
     "SIGUSR2: an old server": (mixed_upgrades.check_handover, OLD, NEW, 1),
-    "SIGUSR2: an old server without packs": (mixed_upgrades.check_handover, OLD, NEW, 1, "--no-packs"),
-    "SIGUSR2: an old server with a removed flag": (mixed_upgrades.check_removed_flag, OLD, NEW),
     "SIGUSR2: a new server": (mixed_upgrades.check_handover, NEW, OLD, 1),
     "SIGUSR2: an old group": (mixed_upgrades.check_handover, OLD, NEW, 3),
-    "SIGUSR2: an old group without packs": (mixed_upgrades.check_handover, OLD, NEW, 3, "--no-packs"),
     "SIGUSR2: a new group": (mixed_upgrades.check_handover, NEW, OLD, 3),
     "members: health": (mixed_members.check_health, OLD, NEW),
     "members: conditional puts and backup reports": (mixed_members.check_conditions_and_reports, OLD, NEW),
@@ -179,17 +172,18 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "verbs and marks: new server": (mixed_verbs.check_marks, NEW, OLD, NEW),
     "verbs and shared reports: old leader": (mixed_verbs.check_group, NEW, OLD),
     "verbs and shared reports: new leader": (mixed_verbs.check_group, OLD, NEW),
-    "ledger: old server, then upgraded": (mixed_ledger.check_old_server, OLD, NEW),
-    "ledger: old client": (mixed_ledger.check_old_client, OLD, NEW),
-    "ledger: a mixed group does without it": (mixed_ledger.check_group, OLD, NEW),
+    "ledger: old server, then upgraded": (mixed_ledger.check_turns, OLD, NEW),
+    "ledger: new server, then downgraded": (mixed_ledger.check_turns, NEW, OLD),
+    "ledger: a mixed group": (mixed_ledger.check_group, OLD, NEW),
     "tokens: old setup": (mixed_verbs.check_tokens, OLD, NEW),
     "tokens: new setup": (mixed_verbs.check_tokens, NEW, OLD),
     "tokens: revocations in a mixed group": (mixed_verbs.check_revocations, OLD),
     "tokens: joined and restored setups": (mixed_verbs.check_later_setups, OLD),
     "tokens: an emptied first host and a forced survivor": (mixed_verbs.check_lost_hosts, OLD),
     "sites: an old machine and an old publisher": (mixed_sites.check_old_clients, OLD),
-    "sites: old members are demoted, and superseded": (mixed_sites.check_old_former_members, OLD, NEW),
-    "sites: new clients refuse an old east": (mixed_sites.check_old_east, OLD),
+    "sites: an old east and a new west": (mixed_sites.check_failover, OLD, NEW),
+    "sites: a new east and an old west": (mixed_sites.check_failover, NEW, OLD),
+    "sites: members of both releases are demoted": (mixed_sites.check_demotions, OLD, NEW),
     "sites: an old member beside a bar": (mixed_sites.check_old_removed_member, OLD),
     "batches: old server": (mixed_rollouts.check_batches, OLD, NEW),
     "batches: new server": (mixed_rollouts.check_batches, NEW, OLD),

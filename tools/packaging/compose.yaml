@@ -3,7 +3,7 @@
 name: streamdiff
 
 x-image: &image
-  image: streamdiff:0.10.0
+  image: streamdiff:0.11.0
   cap_drop: [ALL]
 
 services:

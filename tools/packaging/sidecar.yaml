@@ -30,7 +30,7 @@ spec:
       # With this restart policy, an init container goes on running. The others start once its startup probe has passed.
       initContainers:
         - name: deploy
-          image: streamdiff:0.10.0
+          image: streamdiff:0.11.0
           restartPolicy: Always
           args: [deploy, site, /deploy/site, --token-file, /token/token]
           # The first download may take up to an hour.

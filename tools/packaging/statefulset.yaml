@@ -61,7 +61,7 @@ spec:
                 matchLabels: {app: streamdiff}
       containers:
         - name: streamdiff
-          image: streamdiff:0.10.0
+          image: streamdiff:0.11.0
           command: [/bin/sh, -c]
           # --peers lists the founding members only. Keep it as it is when the group grows.
           args:
@@ -127,7 +127,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
       containers:
         - name: admin
-          image: streamdiff:0.10.0
+          image: streamdiff:0.11.0
           command: [sleep, infinity]
           env:
             - {name: STREAMDIFF_SERVER, value: "streamdiff-client:7400"}

@@ -5,8 +5,6 @@ package import StreamDiffStorage
 extension DataDirectory {
   static let firstFormat: Int = 1
   /// The format to which a start raises a directory. The former release can open it.
-  static let baselineFormat: Int = 11
-  /// The first format with `FeatureLevel.ledger`. A directory gets it only together with that level.
   static let newestFormat: Int = 12
   /// The first format with a group's members.
   private static let groupFormat: Int = 2
@@ -25,31 +23,23 @@ extension DataDirectory {
   /// The files that accompany `format`.
   package static let formatCompanions: [String] = [modeName, layoutName, historyLayoutName]
 
-  /// Gives the directory at least `baselineFormat`, with packs. The directory is valid after each step, and a repetition completes an
+  /// Gives the directory `newestFormat`, with packs. The directory is valid after each step, and a repetition completes an
   /// interrupted call.
   /// - Returns: the format that it had; `nil` if nothing has changed.
   @discardableResult
   static func raiseFormat(of path: String, _ fileSystem: any FileSystem) throws(StorageError) -> Int? {
     let format = try format(of: path, fileSystem) ?? 0
     let missing = try missingLayouts(in: path, fileSystem)
-    guard format < baselineFormat || !missing.isEmpty else { return nil }
+    guard format < newestFormat || !missing.isEmpty else { return nil }
     // The new format requires these two files, and the old one ignores them.
     if format < modeFormat { try setMode(isGroups: format >= groupFormat, in: path, fileSystem) }
     if missing.contains(historyLayoutName) { try notePacks(historyLayoutName, in: path, fileSystem) }
-    if format < baselineFormat {
-      try fileSystem.replaceFile(path + "/format", with: formatText(baselineFormat))
+    if format < newestFormat {
+      try fileSystem.replaceFile(path + "/format", with: formatText(newestFormat))
     }
     // This file takes effect in any format, so it comes last.
     if missing.contains(layoutName) { try notePacks(layoutName, in: path, fileSystem) }
     return format
-  }
-
-  /// Call it before the log or the state gets a level, so that a release without that level refuses the directory.
-  static func allow(_ level: FeatureLevel, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
-  {
-    guard level > .baseline, try format(of: path, fileSystem) ?? 0 < newestFormat else { return }
-    try raiseFormat(of: path, fileSystem)
-    try fileSystem.replaceFile(path + "/format", with: formatText(newestFormat))
   }
 
   /// Call it before the log first names a state that needs a copy. It writes nothing if the format permits that already,

@@ -7,7 +7,7 @@ public import StreamDiffStorage
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
 ///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, 10 with history in packs, 11 with
-///              rollouts in batches, and 12 with ledgers. A start raises it to 11 (`FormatUpgrade`), and their first use to 12
+///              rollouts in batches, and 12 with ledgers. A start raises it to 12 (`FormatUpgrade`)
 ///     layout   only if new pieces go to packs: "packs\n"
 ///     history-layout   from format 11 on: "packs\n" if history may be in packs, else "database\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
@@ -201,16 +201,10 @@ extension DataDirectory {
   }
 
   package static func beginRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    try fileSystem.replaceFile(path + "/" + restoreMarker, with: formatText(baselineFormat))
+    try fileSystem.replaceFile(path + "/" + restoreMarker, with: formatText(newestFormat))
   }
 
-  /// - Parameter level: that of the restored state.
-  package static func finishRestore(
-    in path: String, at level: FeatureLevel = .baseline, _ fileSystem: any FileSystem
-  ) throws(StorageError) {
-    if level > .baseline {
-      try fileSystem.replaceFile(path + "/" + restoreMarker, with: formatText(newestFormat))
-    }
+  package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
     try makePrivate(path, fileSystem)
     try writeFormatCompanions(in: path, fileSystem)
     try fileSystem.renameDurably(path + "/" + restoreMarker, to: path + "/format")

@@ -187,11 +187,6 @@ struct DirectoryNotes: Sendable {
   /// Call it before the log first names a state that needs a copy.
   func allowCopies() throws(StorageError) { try DataDirectory.allowCopies(in: path, fileSystem) }
 
-  /// Call it before the log gets an entry that sets this level.
-  func allow(_ level: FeatureLevel) throws(StorageError) {
-    try DataDirectory.allow(level, in: path, fileSystem)
-  }
-
   /// Without a note, the next start has to find the cause (`WithdrawalReview`). A wrong note must not stay.
   func note(_ cause: WithdrawalCause, ofState number: UInt64) {
     let text = Array("state \(number) \(cause.rawValue)\n".utf8)

@@ -4,8 +4,7 @@ import StreamDiffStorage
 /// Decides when a leader logs a feature level. The entry precedes every command that requires the level, so no command has to
 /// wait for its commit.
 ///
-/// A level above the baseline needs `SteppedReplica.mayUse`. Without it, a command that would merely gain from the
-/// level, such as a rollback, goes ahead at the present one.
+/// A level above the baseline needs `SteppedReplica.mayUse`.
 struct LevelProposer {
   /// How often a leader checks whether the disks have room again.
   private static let retryInterval: Duration = .seconds(1)

@@ -315,9 +315,6 @@ final class Node {
       if ready.needsPersist {
         hasWritten = true
         members?.links.speak(for: raft.repeater(now: now))
-        for entry in ready.entries {
-          if let level = Command.level(in: entry.encoded.head) { try directory.allow(level) }
-        }
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
         maintenance.wrote(ready)

@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffStorage
 import Synchronization
 
-/// Raises a replica's directory, and then its state, to the baseline format. It rewrites no data.
+/// Raises a replica's directory, and then its state, to the newest format. It rewrites no data.
 ///
 /// On a full disk the replica starts in the format that it has. Until a retry succeeds, it logs no feature level, takes no copy of
 /// a state, and stores pieces as that format permits.
@@ -57,11 +57,11 @@ final class FormatUpgrade: Sendable {
     }
   }
 
-  private var goal: String { "cannot raise \(path) to data format \(DataDirectory.baselineFormat) yet" }
+  private var goal: String { "cannot raise \(path) to data format \(DataDirectory.newestFormat) yet" }
 
   private func raise() throws(StorageError) {
     if let former = try DataDirectory.raiseFormat(of: path, fileSystem) {
-      logger.notice("raised \(path) from data format \(former) to \(DataDirectory.baselineFormat)")
+      logger.notice("raised \(path) from data format \(former) to \(DataDirectory.newestFormat)")
     }
     try store.raiseFormat()
   }

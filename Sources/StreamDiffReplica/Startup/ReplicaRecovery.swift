@@ -53,7 +53,6 @@ struct ReplicaRecovery {
     }
     let reviewed = try Self.reviewWithdrawal(log, directory, configuration, logger)
     let (store, isStandIn) = try Self.openStateOrStandIn(beside: log, directory, configuration, logger)
-    try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     let canReplay = try Self.checkPacks(
       of: log, after: store.recoveredIndex, directory, configuration, logger)
     withdrawal = isStandIn || !canReplay ? .unknown : reviewed

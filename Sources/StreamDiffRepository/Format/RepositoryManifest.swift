@@ -257,7 +257,7 @@ extension LastVersion {
   }
 }
 
-/// Machines of the former release refuse further fields and keyspaces, but ignore a patch that leads to no root. The first patch
+/// Released machines refuse further fields and keyspaces, but ignore a patch that leads to no root. The first patch
 /// therefore holds a private directory's mode if it has no parts, and both of its roots are `"top mode" and 22 zeros | mode u16`.
 extension TopMode {
   private static let magic: [UInt8] = Array("top mode".utf8) + [UInt8](repeating: 0, count: 22)

@@ -76,7 +76,6 @@ package final class GroupBackup: Sendable {
   private struct State {
     var options: BackupOptions
     /// The keyspaces of whose omitted tags the backup has warned.
-    var withOmittedTags: Set<KeyspaceName> = []
     /// The last point at which the server still had the content of a version.
     var confirmed: (version: UInt64, point: Succession.Point)?
   }
@@ -163,7 +162,6 @@ package final class GroupBackup: Sendable {
       let gap = try gap(between: previous, and: view, confirmed: confirmed)
       let selected = try Self.select(options.keyspaces, from: view)
       let stored = (selected + selected.compactMap(\.deadlineKeyspace)).sorted { $0.name < $1.name }
-      warnOfOmittedTags(in: selected, of: view)
       let point = Succession.Point(view)
       let hasLedgers = try await has(view.ledgers(of: selected), in: latest.catalog, warns: mayWrite)
       let isCurrent =
@@ -227,16 +225,6 @@ package final class GroupBackup: Sendable {
     guard let listed = latest.manifest?[name.deadlines] else { return 0 }
     return try await KeyspaceLoss.dueKeys(at: .now) {
       try await writer.cache.content(of: listed, layers: listed.layers.count, in: latest.catalog)
-    }
-  }
-
-  private func warnOfOmittedTags(in selected: [SnapshotManifest.Keyspace], of view: LeasedView) {
-    for name in selected.map(\.name) {
-      guard let tags = view.omittedTags[name], state.withLock({ $0.withOmittedTags.insert(name).inserted })
-      else { continue }
-      observer.warn(
-        "this backup holds only the newest version of keyspace \(name), and omits \(tags), because the server "
-          + "did not send the tagged versions: upgrade it, and back up again")
     }
   }
 

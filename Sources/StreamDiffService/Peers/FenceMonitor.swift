@@ -19,27 +19,11 @@ enum SuccessionQuestion {
       let client = try? await dialer.connect(to: server, redials: true)
     else { return nil }
     defer { withExtendedLifetime(client) {} }
-    do {
-      let request = SuccessionRequest(group: group).encode()
-      let response = try await client.unary(path, request, timeout: Dialer.connectTimeout)
-      return try SuccessionResponse(decoding: response).answer
-    } catch RPCError.status(let status, _) where status.code == .unimplemented {
-      return try? await askForStatus(client)
-    } catch {
+    let request = SuccessionRequest(group: group).encode()
+    guard let response = try? await client.unary(path, request, timeout: Dialer.connectTimeout) else {
       return nil
     }
-  }
-
-  /// A member of 0.9.0 knows no succession, but still counts in a quorum.
-  private static func askForStatus(_ client: RPCClient) async throws -> SuccessionAnswer? {
-    let request = StatusRequest(skipRoots: true).encode()
-    let response = try await client.unary(statusPath, request, timeout: Dialer.connectTimeout)
-    let status = try StatusResponse(decoding: response)
-    guard let group = GroupID(status.group) else { return nil }
-    var answer = SuccessionAnswer(group: group, node: status.nodeID)
-    answer.connected = status.members.filter { !$0.isUnreachable }.map(\.nodeID)
-    answer.hasAsked = true
-    return answer
+    return try? SuccessionResponse(decoding: response).answer
   }
 }
 

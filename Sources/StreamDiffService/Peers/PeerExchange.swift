@@ -104,8 +104,8 @@ extension PeerNetwork {
     after own: PeerHello, _ lane: PeerLane
   ) async throws {
     let isMember: Bool
-    var stranger: PeerRefusal? = handlers.ownHello().refusal(ofForeign: hello) ?? bar
-    if stranger == nil { stranger = try await releaseRefusal(of: hello) }
+    let stranger: PeerRefusal? =
+      handlers.ownHello().refusal(ofForeign: hello) ?? bar ?? releaseRefusal(of: hello)
     do {
       if let stranger { throw stranger }
       isMember = try await judge(hello)
@@ -140,7 +140,6 @@ extension PeerNetwork {
         group.addTask { try await self.receive(from: stream, link, appends) }
         group.addTask { try await self.send(to: stream, link, appends) }
         group.addTask { try await link.untilEnded() }
-        if hello.release == nil { group.addTask { try await self.watchRelease(on: link) } }
         try await group.next()
       }
       end(link, "the peer has ended the connection")

@@ -27,7 +27,8 @@ public final class PeerNetwork: PeerLinks {
     var sightings: [NodeID: PeerSighting] = [:]
     /// The process of each member that has connected last.
     var processes: [NodeID: UInt64] = [:]
-    var releases: PeerReleases = PeerReleases()
+    /// The peers whose latest hello was refused for their release.
+    var outdated: Set<NodeID> = []
     /// How often a leader's port was found closed. The election needs all other connections, so this ends the dialers' backoff.
     var refusals: Int = 0
     var dialers: [PeerAddress: [Task<Void, Never>]] = [:]

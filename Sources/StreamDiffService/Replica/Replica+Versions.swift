@@ -150,7 +150,6 @@ extension Replica {
     -> StateMachine.Outcome
   {
     try await requireLeadership()
-    try await prepareLedger(for: action, in: name)
     return try await propose(.version(VersionCommand(name, action))).outcome
   }
 

@@ -13,7 +13,6 @@ public enum DirectoryRestore {
     package var dueKeys = 0
     /// The versions of each keyspace that is versioned again.
     package var versions: [KeyspaceName: [VersionRecord]] = [:]
-    fileprivate var level: FeatureLevel = .baseline
   }
 
   /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
@@ -81,7 +80,7 @@ public enum DirectoryRestore {
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
         defer { log.close() }
         try log.begin(with: StateRecord(number: stateNumber, base: base))
-        try DataDirectory.finishRestore(in: path, at: result.level, files)
+        try DataDirectory.finishRestore(in: path, files)
       }
       return result
     } catch {
@@ -160,7 +159,6 @@ public enum DirectoryRestore {
           throw failure(ofVersions: error)
         }
       }
-      result.level = store.featureLevel
     } catch {
       // Its background threads would otherwise write while the directory is removed.
       await FileThreads.run { try? store.close() }

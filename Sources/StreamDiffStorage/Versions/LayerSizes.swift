@@ -35,14 +35,6 @@ extension StateView {
     return try stored.source.completeLedger(in: versioned.history)
   }
 
-  /// See `EntrySource.gainsFromLedger`.
-  package func gainsFromLedger(_ action: VersionCommand.Action, in name: KeyspaceName) throws(StorageError)
-    -> Bool
-  {
-    guard let versioned = try versioned(name) else { return false }
-    return try stored.source.gainsFromLedger(action, in: versioned.history)
-  }
-
   /// See `EntrySource.shortensHistory`.
   package func shortensHistory(_ action: VersionCommand.Action, of name: KeyspaceName) throws(StorageError)
     -> Bool

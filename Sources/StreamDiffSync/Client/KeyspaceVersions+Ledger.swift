@@ -6,13 +6,13 @@ extension KeyspaceVersions {
   /// The machines that follow these versions.
   package var rollout: KeyspaceRollout { client.rollout(of: keyspace) }
 
-  /// The keyspace's ledger; empty if the server keeps none. `position(of:)` brings it too.
+  /// The keyspace's ledger. `position(of:)` brings it too.
   package func ledger() async throws(ClientFailure) -> ReleaseLedger {
     try await position(of: .stable).ledger
   }
 
   /// Merges a ledger into that of the keyspace. A repetition changes nothing.
-  /// - Returns: `false` if a member runs a release that keeps no ledger.
+  /// - Returns: `false` if the group cannot take `FeatureLevel.ledger` yet.
   @discardableResult
   package func amend(by amendment: ReleaseLedger) async throws(ClientFailure) -> Bool {
     guard !amendment.isEmpty else { return true }
@@ -23,8 +23,6 @@ extension KeyspaceVersions {
           StreamDiffClient.path("Versions/Amend"), request.encode(), timeout: StreamDiffClient.readTimeout)
       }
       return try AmendResponse(decoding: bytes).isStored
-    } catch let error as RPCError where error.status.code == .unimplemented {
-      return false
     } catch {
       throw Self.failure(error)
     }

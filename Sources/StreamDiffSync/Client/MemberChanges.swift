@@ -1,6 +1,4 @@
-import NIOCore
 package import StreamDiffCore
-import StreamDiffTransport
 import StreamDiffWire
 
 extension StreamDiffClient {
@@ -14,18 +12,9 @@ extension StreamDiffClient {
     return (response.barred, response.shared)
   }
 
-  /// Makes voters learners. The caller has checked that they are members, because a server that cannot demote gives the
-  /// same status as for an unknown one.
+  /// Makes voters learners.
   package func demote(_ members: [NodeID]) async throws(ClientFailure) {
-    let request = ChangeMembersRequest.demote(members)
-    do {
-      _ = try await connection.run { rpc in
-        try await rpc.unary(Self.path("Group/ChangeMembers"), request.encode(), timeout: Self.readTimeout)
-      }
-    } catch let error as RPCError where error.status.code == .invalidArgument {
-      throw ClientFailure(.refused, "the leader's release cannot demote a member: upgrade the group")
-    } catch {
-      throw ClientFailure(error)
-    }
+    let _: ChangeMembersResponse = try await call(
+      "Group/ChangeMembers", ChangeMembersRequest.demote(members), isUserInput: true)
   }
 }

@@ -78,20 +78,7 @@ package final class ViewClient: Sendable {
   private func completeHistories(of view: inout LeasedView) async throws(ClientFailure) {
     for name in view.keptVersions.keys where view.histories[name] == nil {
       let reader = SnapshotReader(of: name, at: view.manifest.index, with: client)
-      do { view.histories[name] = try await reader.history() } catch let error as RPCError
-        where error.status.code == .unimplemented
-      {
-        view.omittedTags[name] = await omittedTags(of: name)
-      } catch {
-        throw ClientFailure(error)
-      }
-    }
-  }
-
-  /// A backup of the newest version is still worth having if the server does not list the tags.
-  private func omittedTags(of name: KeyspaceName) async -> String? {
-    do { return TagList(try await client.versions(of: name).log()).map { "the tags \($0)" } } catch {
-      return "any tags that it has (listing them failed: \(ClientFailure(error).detail))"
+      do { view.histories[name] = try await reader.history() } catch { throw ClientFailure(error) }
     }
   }
 

@@ -220,8 +220,8 @@ package struct ChannelRestore {
     case .success(let isStored):
       guard !isStored, !step.ledger.withdrawals.isEmpty else { break }
       observer.warn(
-        "warning: a member runs the former release, so the group does not know what \(backup.name) had withdrawn from "
-          + "\(step.target.channel): repeat this command after the upgrade")
+        "warning: the group could not store what \(backup.name) had withdrawn from \(step.target.channel): "
+          + "repeat this command when all members run and their disks have room")
     case .failure(let error):
       let problem =
         "\(step.target.channel) lacks the withdrawals of \(backup.name), so run this command again: "

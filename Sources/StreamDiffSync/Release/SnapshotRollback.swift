@@ -25,8 +25,7 @@ extension StreamDiffClient {
       return "run `\(command(["restore", "\(index.rawValue)", name] + renaming + flags))`"
     }
     do {
-      let result: PushResult = try await withKeyspace(original, ofSnapshot: index, observer: observer) {
-        saved in
+      let result: PushResult = try await withKeyspace(original, ofSnapshot: index) { saved in
         let restore = ChannelRestore(
           from: saved.channels, to: keyspace, on: self, observer: observer, advice: advice)
         let isWhole: Bool = options.deletions != .none && options.exclude.isEmpty

@@ -219,7 +219,7 @@ package enum StreamHeartbeat {
   {
     guard isAccepted(by: stream.metadata) else { return Task {} }
     stream.dropEmptyMessages()
-    stream.setInitialMetadata(Metadata(fields: metadata.fields + [FormerRelease.sessionField]))
+    stream.setInitialMetadata(metadata)
     return Task { try await repeating(crowd: crowd) { try await stream.send(ByteBuffer()) } }
   }
 

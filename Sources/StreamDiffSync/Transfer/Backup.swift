@@ -169,15 +169,6 @@ extension StreamDiffClient {
     }
   }
 
-  /// Downloads one keyspace of this client's snapshot into a temporary file, from a server without `Snapshots/Read`.
-  func download(_ keyspace: KeyspaceName, observer: any TransferObserver) async throws -> ExportReader {
-    let spill = try SpillFile()
-    let request = ExportRequest(rollback: keyspace.description, keepsVersions: true)
-    let export = try await download(request, into: spill.file, spill.path, observer)
-    try export.requireHistories()
-    return export
-  }
-
   /// An export that meets damage starts again, and the server then leaves out what it cannot read.
   private func downloadReadable(into file: OpenFile, _ path: String, _ observer: any TransferObserver)
     async throws

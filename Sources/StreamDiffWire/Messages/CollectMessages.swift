@@ -34,7 +34,6 @@ package struct CollectRequest: WireMessage {
       $0.n_sources = scope.sources.count
       $0.sources = $1.array(copying: scope.sources)
       $0.order_digest = scope.orderDigest
-      FormerRelease.announce(in: &$0)
     }
   }
 }

@@ -21,9 +21,6 @@ package struct PatchRequest: WireMessage {
         let from = try ProtoCoding.digest(message.from_root, "from_root"),
         let to = try ProtoCoding.digest(message.to_root, "to_root")
       else { throw WireError(.malformed, "a request for a patch needs a keyspace and two roots") }
-      guard message.abilities & RootPatch.allFeatures == RootPatch.allFeatures else {
-        throw WireError(.unsupported, "a request for a patch must allow every kind of frame")
-      }
       var request = Self(keyspace: keyspace, from: from, to: to)
       request.omitted = Set((0..<message.n_omitted).map { [UInt8](message.omitted[$0]) })
       request.isAwaited = message.awaited != 0
@@ -80,7 +77,6 @@ package struct PatchReply: WireMessage {
       message.unaided = UInt64(progress.unaided)
       message.checksum = checksum.rawValue
       message.data = arena.bytes(data)
-      FormerRelease.announce(in: &message)
     }
   }
 }

@@ -81,7 +81,6 @@ extension PeerHello {
       message.address = arena.string(peer.address)
     }
     message.held = arena.message(streamdiff__v1__peer_promise__init) { message, _ in held.fill(&message) }
-    FormerRelease.announce(in: &message)
   }
 }
 

@@ -160,7 +160,6 @@ extension RolloutStatus {
     message.shared_names = UInt32(clamping: sharedNames)
     message.expiring_certificates = UInt32(clamping: expiringCertificates)
     message.version_without_channel = versionWithoutChannel ?? 0
-    FormerRelease.announce(in: &message)
   }
 }
 

@@ -321,7 +321,6 @@ extension VersionLog {
       $0.writer = $2.string($1.writer)
       $0.message = $2.string($1.message)
     }
-    FormerRelease.announce(in: &message)
     guard let lineage else { return }
     message.lineage = arena.message(streamdiff__v1__lineage__init) {
       ($0.n_epochs, $0.n_ancestors) = (lineage.epochs.count, lineage.ancestors.count)

@@ -1,10 +1,25 @@
 import CStreamDiffProtos
 import StreamDiffCore
 
+extension MachineWarning.Kind {
+  /// The value of `MachineReport.Warning.Kind` in rollout.proto.
+  fileprivate var number: UInt32 {
+    switch self {
+    case .leftBehind: 0
+    case .deleted: 2
+    case .excludedDatabase: 3
+    case .editedTree: 4
+    case .hiddenFiles: 5
+    case .lowSpace: 6
+    }
+  }
+}
+
 extension MachineWarning {
-  /// - Returns: `nil` for a kind of a later release.
+  /// - Returns: `nil` for a kind that this release does not know.
   init?(_ pointer: UnsafeMutablePointer<Streamdiff__V1__MachineReport__Warning>?) throws(WireError) {
-    guard let message = pointer?.pointee, let kind = Kind.allCases.dropFirst(Int(message.kind.rawValue)).first
+    guard let message = pointer?.pointee,
+      let kind = Kind.allCases.first(where: { $0.number == message.kind.rawValue })
     else { return nil }
     let paths = try Array(message.paths, count: message.n_paths).map { path throws(WireError) in
       try ProtoCoding.reportText(path, "paths", Self.pathBytes)
@@ -13,7 +28,7 @@ extension MachineWarning {
   }
 
   func fill(_ message: inout Streamdiff__V1__MachineReport__Warning, _ arena: inout MessageArena) {
-    message.kind = .init(rawValue: UInt32(Kind.allCases.firstIndex(of: kind) ?? 0))
+    message.kind = .init(rawValue: kind.number)
     message.n_paths = paths.count
     message.paths = arena.strings(paths)
     message.more = hasMore ? 1 : 0

@@ -121,7 +121,7 @@ struct RestoreCommand: AsyncParsableCommand {
       original == target.keyspace
       ? "`\(connection.hint(["snapshot", "rollback", "\(index)"], in: original))`"
       : "after `snapshot export FILE --at \(index)`, `\(push("FILE"))`"
-    try await client.withKeyspace(original, ofSnapshot: LogIndex(index), observer: server.observer) { saved in
+    try await client.withKeyspace(original, ofSnapshot: LogIndex(index)) { saved in
       try await restore(
         from: saved.channels, orElse: "\(commands) restores its newest content", on: client, over: connection,
         options)

@@ -46,10 +46,8 @@ final class PeerFixture: Sendable {
     return try await start(hello, limits: limits, admit: admit)
   }
 
-  /// - Parameter services: what its server offers beside the connections of peers.
   static func start(
-    _ hello: PeerHello, services: RPCRouter = RPCRouter(), limits: RPCLimits = RPCLimits(),
-    admit: @escaping Judge = { _ in true }
+    _ hello: PeerHello, limits: RPCLimits = RPCLimits(), admit: @escaping Judge = { _ in true }
   ) async throws -> PeerFixture {
     let (events, isFull) = (Shared(Events()), Shared(false))
     let handlers = PeerHandlers(
@@ -68,9 +66,7 @@ final class PeerFixture: Sendable {
       delivered: { _ in events.change { $0.delivered += 1 } })
     let network = PeerNetwork(
       node: hello.node, handlers: handlers, start: Self.start, dialer: Dialer(allowsCleartext: true))
-    var router = network.router
-    router.merge(services)
-    let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: router, limits: limits)
+    let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: network.router, limits: limits)
     return PeerFixture(hello, network, server, events, isFull)
   }
 

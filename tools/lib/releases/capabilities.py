@@ -28,14 +28,6 @@ SESSION_FIELDS: Fields = {
     (6, 30, 13): "PullRequest.takes_deflate_frames",
     (6, 30, 14): "PullRequest.takes_held_pieces",
 }
-MEMBER_FIELDS: Fields = {
-    (1, 20): "PeerHello.reads_chunks",
-    (1, 21): "PeerHello.reads_patches",
-    (1, 22): "PeerHello.reads_dense_patches",
-    (1, 23): "PeerHello.reads_word_patches",
-    (1, 65): "PeerHello.supports_routing",
-    (1, 67): "PeerHello.supports_fleets",
-}
 
 
 class Recording(Fault):

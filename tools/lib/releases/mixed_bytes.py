@@ -16,7 +16,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from atomic_pushes import tree
-from capabilities import MEMBER_FIELDS, SESSION_FIELDS, Recording
+from capabilities import SESSION_FIELDS, Recording
 from file_trees import read_tree
 from generated_archives import gnu_gzip, revised, source_text
 from generated_weights import fine_tuned, numbers, stepped
@@ -151,7 +151,6 @@ def member_costs(work: Path, leading: Path, following: Path) -> Costs:
         network.proxies[member.number].faults.append(recording)
     with group:
         lead(group, leader)
-        costs["greetings"] = Cost(0, frozenset(recording.found(MEMBER_FIELDS)))
         for name in ("dense", "words"):
             for number in range(2):
                 before = recording.bulk_bytes()

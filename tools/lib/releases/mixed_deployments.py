@@ -27,8 +27,7 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
             require(good == 1 or result["bytes_received"] < SIZE // 10, f"v{good} was downloaded whole")
             if good == 5:
                 require(not pull(second, 0)["switched"], "an upgrade has replaced the tree")
-            if second == new:
-                (machine.current / "lib/0").write_bytes(b"edited")
+            (machine.current / "lib/0").write_bytes(b"edited")
             machine.mark(f"fail-exec-{good + 1}")
             machine.publish(files | {"number": b"%d" % (good + 1)})
             require(pull(second, 1)["rolled_back"], f"no way back to v{good}")

@@ -8,13 +8,8 @@ from file_trees import read_tree
 from member_patches import ChangingTree
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import BINARY, Server, require, require_data, run
+from streamdiff_tools import Server, require, require_data, run
 from versions import mixed_group
-
-
-def _replacing(reader: Path) -> list[str]:
-    """This build has no record of the files that the former release has pulled."""
-    return ["--delete"] if reader == BINARY else []
 
 
 def _json(binary: Path, *arguments: object, server: Server | Group | None = None) -> Any:
@@ -45,7 +40,7 @@ class _Rounds:
         number = len(self.published)
         push = ("push", self.tree.path, "--atomic", f"--tag=round-{number}")
         eventually(*push, server=self.server, binary=writer)
-        pulled = _json(reader, "pull", self.work / "copy", *_replacing(reader), server=self.server)
+        pulled = _json(reader, "pull", self.work / "copy", server=self.server)
         require(pulled["version"] == number, f"expected v{number}: {pulled}")
         require_data(read_tree(self.work / "copy") == self.published[-1], f"the pull of v{number} differs")
         self.check_versions(reader)
@@ -63,7 +58,7 @@ class _Rounds:
         repo = self.work / "repo"
         run("repo", "backup", repo, "--all", server=self.server, binary=writer)
         run("repo", "verify", repo, binary=reader)
-        run("pull", self.work / "backed-up", *_replacing(reader), "--repo", repo, "--keyspace=default", binary=reader)
+        run("pull", self.work / "backed-up", "--repo", repo, "--keyspace=default", binary=reader)
         require_data(read_tree(self.work / "backed-up") == self.published[-1], "the pull from the repository differs")
 
     def check_versions(self, reader: Path) -> None:
@@ -79,7 +74,7 @@ class _Rounds:
 
     def revert(self, writer: Path, reader: Path) -> None:
         run("version", "revert", "round-1", server=self.server, binary=writer)
-        run("pull", self.work / "copy", *_replacing(reader), server=self.server, binary=reader)
+        run("pull", self.work / "copy", server=self.server, binary=reader)
         require_data(read_tree(self.work / "copy") == self.published[0], "the revert gave other content")
 
 

@@ -134,14 +134,10 @@ def check_failover(work: Path, old: Path) -> None:
         require_mirror(east, west, "hotfix", old)
         publish("three", east)
         require_mirror(east, west, "three", BINARY)
-        # A rollback raises the data format, after which the former release cannot start.
-        west.stop()
-        shutil.copytree(west.data_dir, work / "before-rollback")
-        west.start()
         run("rollback", "default", server=east)
         require_mirror(east, west, "hotfix", old)
     # The former release starts on the receipts, and detaches the keyspace.
-    with Server(work / "before-rollback", binary=old) as west:
+    with Server(work / "west", binary=old) as west:
         detach(west, old)
         run("verify", "--deep", server=west, binary=old)
 

@@ -10,7 +10,7 @@ from member_patches import lead
 from mishaps import weights
 from model_releases import WrongLastFrame, push
 from retries import eventually
-from streamdiff_tools import BINARY, Server, require, run, status, wait_until
+from streamdiff_tools import Server, require, run, status, wait_until
 from tcp_proxy import Proxy
 from versions import mixed_group
 
@@ -38,8 +38,7 @@ def _web_build(number: int) -> dict[str, bytes]:
 def _pull_build(work: Path, start: int, end: int, client: Path, *source: object) -> tuple[int, bool]:
     """Returns the number of patches, and whether they have saved most of the gzip file."""
     dest = write_tree(work / "dest", _web_build(start))
-    replacing = ["--delete"] if client == BINARY else []
-    pulled = json.loads(run("pull", dest, "--json", *replacing, *source, binary=client).stdout)
+    pulled = json.loads(run("pull", dest, "--json", "--delete", *source, binary=client).stdout)
     require(read_tree(dest) == _web_build(end) and not pulled.get("patch_failure"), f"{client} {source}: {pulled}")
     return pulled["patches"], pulled["bytes_received"] < 150_000
 

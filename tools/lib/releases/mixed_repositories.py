@@ -75,35 +75,32 @@ def _follow_verbs(fleet: RepositoryFleet, url: str, old: Path) -> None:
 
 
 def check_ledger(work: Path, old: Path) -> None:
-    """The old release leaves the ledger alone, and the new one learns what the old one has done meanwhile."""
+    """Each release obeys what the other has written to the ledger, also after a prune and a new key."""
     with RepositoryFleet(work, work / "releases") as fleet:
-        ledger, spare = Path(fleet.url, "ledger"), work / "spare.key"
+        spare = work / "spare.key"
+
+        def publish_as_old(page: str, code: int = 0) -> None:
+            source = write_tree(fleet.build, {"page": page.encode()})
+            run("publish", source, "app", *fleet.writing, binary=old, codes=(code,))
+
         fleet.publish("good")
         fleet.publish("bad")
-        written = ledger.read_bytes()
         run("rollback", "app", *fleet.writing, binary=old)
+        publish_as_old("worse")
+        fleet.verb("rollback", "app")
         for page in ("fix", "later"):
-            run("publish", write_tree(fleet.build, {"page": page.encode()}), "app", *fleet.writing, binary=old)
-            if page == "fix":
-                fleet.publish("bad", code=5)
-                require(ledger.read_bytes() == written, "a refused release has changed the ledger")
-                fleet.publish("preview", to="app:canary")
-        written = ledger.read_bytes()
+            publish_as_old(page)
         run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--repack", binary=old)
         run("repo", "verify", fleet.url, binary=old)
-        require_data(ledger.read_bytes() == written, "the old release has changed the ledger")
         run("deploy", "app", work / "web", "--once", *fleet.reading, binary=old)
         require_data(fleet.live("web") == "later", f"the old machine runs {fleet.live('web')}")
-        fleet.publish("bad", code=5)
 
         run("repo", "keygen", spare)
-        rekey = ["repo", "rekey", fleet.url, "--trust", f"{fleet.key}.pub", "--sign-key", spare]
-        run(*rekey, binary=old)
+        run("repo", "rekey", fleet.url, "--trust", f"{fleet.key}.pub", "--sign-key", spare, binary=old)
         fleet.writing[-1] = spare
-        require("repo rekey" in fleet.publish("next", code=3).stderr, "a former key's ledger has no remedy")
-        run(*rekey)
         fleet.publish("bad", code=5)
-        run("repo", "untag", fleet.url, "stable", "--sign-key", spare, binary=old)
+        publish_as_old("worse", code=5)
+        run("repo", "untag", fleet.url, "stable", "--yes", "--sign-key", spare, binary=old)
         run("pull", work / "copy", "--repo", fleet.url, codes=(5,))
 
 

@@ -7,9 +7,9 @@ from background_command import BackgroundCommand
 from local_files import write_tree
 from member_patches import lead
 from retries import eventually
-from streamdiff_tools import require, require_data, run, run_json, wait_until
+from streamdiff_tools import require, require_data, wait_until
 from token_group import key_reads
-from two_sites import KEYSPACE, TwoSites
+from two_sites import KEYSPACE, SiteMember, TwoSites
 from versions import mixed_group
 
 
@@ -47,79 +47,56 @@ def check_old_clients(work: Path, old: Path) -> None:
         require_data(stored == "beside the fenced east", f"the successor has {stored!r}")
 
 
-def check_old_former_members(work: Path, old: Path, new: Path) -> None:
-    """Old members can be demoted. They ignore the fence, so the survivor raises an alarm, and machines refuse them."""
+def check_demotions(work: Path, old: Path, new: Path) -> None:
+    """A leader of each release demotes an old member, and the other release's client promotes it again."""
     with mixed_group(work, [old, old, new]) as group:
-        first, second, west = group.replicas
-        for leader in (west, second):
-            lead(group, west)
-            eventually("member", "demote", first.number, server=group)
+        first, second, third = group.replicas
+        for leader, client in ((third, old), (second, new)):
             lead(group, leader)
-            eventually("put", "flag", "on", server=group, binary=old)
-            listed = json.loads(eventually("member", "list", "--json", server=group, binary=old).stdout)
+            eventually("member", "demote", first.number, server=group, binary=client)
+            eventually("put", "flag", "on", server=group, binary=client)
+            listed = json.loads(eventually("member", "list", "--json", server=group, binary=client).stdout)
             roles = [each["role"] for each in listed["members"]]
-            require(roles == ["learner", "voter", "voter"], f"the old client lists {roles}")
-            eventually("member", "promote", first.number, server=group, binary=old)
-        eventually("publish", write_tree(work / "source", {"page": b"first"}), "site", "--no-wait", server=group)
+            require(roles == ["learner", "voter", "voter"], f"the client lists {roles}")
+            eventually("member", "promote", first.number, server=group, binary=client)
         group.agreed()
 
-        west.stop()
-        former = run_json("check", "--data-dir", west.data_dir)["group"]
-        flags = ("--data-dir", west.data_dir, "--listen", west.address, "--force-new-group", former)
-        require("still has a quorum" in run("serve", *flags, codes=(5,)).stderr, "old members do not count")
-        for member in (first, second):
-            member.kill()
-        west.arguments = (*west.arguments, "--force-new-group", former)
-        eventually("put", "flag", "off", server=west.start())
-        run("publish", write_tree(work / "source", {"page": b"hotfix"}), "site", "--no-wait", server=west)
-        deploy = ("deploy", "site", work / "dest", "--once")
-        run(*deploy, server=west)
-        for member in (first, second):
-            member.start()
-        eventually("status", "--wait", server=first, binary=old)
-        wait_until(lambda: "is not fenced" in run("health", server=west, codes=None).stdout, 90, "the alarm", pause=1)
-        # Without TLS, an old member names its group only to a pull. `check_old_east` has the other clients.
-        refusal = run(*deploy, server=first, codes=(5,)).stderr
-        require("has superseded" in refusal, f"a new machine does not refuse the former group: {refusal}")
-        require_data((work / "dest/current/page").read_text() == "hotfix", "the machine has gone back")
-        require_data(run("get", "flag", server=west, binary=old).stdout == "off", "the successor has lost its write")
+
+def _restart(member: SiteMember, binary: Path) -> None:
+    member.stop()
+    member.binary = binary
+    member.start()
 
 
-def check_old_east(work: Path, old: Path) -> None:
-    """A new client that has followed the survivor refuses an old member of the former group, which is not fenced."""
+def check_failover(work: Path, in_east: Path, in_west: Path) -> None:
+    """A survivor of one release bars and fences a former member of the other."""
     with TwoSites(work) as sites:
         (east,) = sites.east
-        east.stop()
-        east.binary = old
-        east.start()
         west = sites.add(sites.west, "--learner")
-        sites.operate("put", "flag", "on")
-        wait_until(lambda: sites.operate("verify", "--group", code=None).returncode == 0, 90, "equal roots")
+        _restart(east, in_east)
+        _restart(west, in_west)
+        sites.await_agreement()
         east.kill()
         west.force()
+        wait_until(lambda: not key_reads(west, east.setup), 60, "the bar")
         sites.operate("put", "flag", "off")
         east.start()
-        refusal = sites.operate("get", "flag", "--server", east.public, code=4).stderr
-        require("has superseded" in refusal, f"a new client does not refuse the former group: {refusal}")
-        require_data(sites.operate("get", "flag").stdout == "off", "a client with the token has gone back")
+        wait_until(lambda: "is fenced" in east.log_text(), 60, "the fence")
         sites.operate("put", "flag", "later")
         stored = sites.operate("get", "flag", "--server", west.public).stdout
         require_data(stored == "later", "an acknowledged write has not reached the successor")
 
 
 def check_old_removed_member(work: Path, old: Path) -> None:
-    """No key is barred while a member runs the former release. Once removed, it is barred, and learns to stop."""
+    """An old member obeys a bar. Once removed, it is barred itself, and learns to stop."""
     with TwoSites(work) as sites:
         (first,) = sites.east
         leaving, remaining = (sites.add(sites.west, "--learner") for _ in range(2))
-        remaining.stop()
-        remaining.binary = old
-        remaining.start()
+        _restart(remaining, old)
         sites.await_agreement()
         leaving.kill()
-        warning = sites.operate("member", "remove", leaving.node).stderr
-        require("cannot bar the key" in warning, f"the removal does not warn: {warning}")
-        sites.await_agreement()
+        sites.operate("member", "remove", leaving.node)
+        wait_until(lambda: not key_reads(remaining, leaving.setup), 60, "the bar on the old member")
 
         remaining.stop()
         sites.operate("member", "remove", remaining.node)

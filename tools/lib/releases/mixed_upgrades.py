@@ -13,7 +13,7 @@ from streamdiff_tools import Server, require, require_data, run, wait_until
 from upgrades import Writer, signal_upgrade
 from versions import mixed_group
 
-NEWEST_FORMAT = 11
+NEWEST_FORMAT = 12
 
 
 def _publish(work: Path, server: Server | Group, name: str) -> None:
@@ -26,12 +26,11 @@ def _require_versions(work: Path, server: Server | Group, *names: str) -> None:
         require_data(pulled(server, work, f"--at={name}") == release(name, 8), f"version {name} differs")
 
 
-def check_downgrade(work: Path, old: Path, new: Path, creator: Path, *flags: str) -> None:
+def check_downgrade(work: Path, old: Path, new: Path, creator: Path) -> None:
     """The releases take turns at a directory that this build creates or raises. A kill makes the next one replay."""
-    with Server(work / "data", *flags, binary=creator) as server:
+    with Server(work / "data", binary=creator) as server:
         _publish(work, server, "created")
         names = ["created"]
-        server.arguments = ()
         for turn, binary in enumerate((new, old, new, old)):
             if turn < 2:
                 require(server.stop() == 0, "the server did not stop cleanly")
@@ -45,18 +44,6 @@ def check_downgrade(work: Path, old: Path, new: Path, creator: Path, *flags: str
             require(data_format(server) == NEWEST_FORMAT, f"the directory has format {data_format(server)}")
             require(any(server.data_dir.glob("state*/*.pack")), "the directory has no packs")
             run("verify", "--deep", server=server, binary=binary)
-
-
-def _found(work: Path, group: Group, flags: tuple[str, ...]) -> None:
-    """Creates the members' directories with these flags, and leaves the members stopped and without the flags."""
-    usual = [member.arguments for member in group.replicas]
-    for member in group.replicas:
-        member.arguments += flags
-    with group:
-        _publish(work, group, "before")
-        for member, arguments in zip(group.replicas, usual, strict=True):
-            member.stop()
-            member.arguments = arguments
 
 
 def _replace_under_load(
@@ -83,7 +70,7 @@ def _replace_under_load(
     group.agreed()
 
 
-def check_rolling_upgrade(work: Path, first: Path, second: Path, *flags: str) -> None:
+def check_rolling_upgrade(work: Path, first: Path, second: Path) -> None:
     group = mixed_group(work, [first] * 3)
 
     def restart(member: Server, binary: Path) -> None:
@@ -91,8 +78,8 @@ def check_rolling_upgrade(work: Path, first: Path, second: Path, *flags: str) ->
         member.binary = binary
         group.rejoin(member)
 
-    _found(work, group, flags)
     with group:
+        _publish(work, group, "before")
         _replace_under_load(work, group, first, second, restart)
 
 
@@ -102,7 +89,7 @@ def _link(link: Path, binary: Path) -> Path:
     return link
 
 
-def check_handover(work: Path, first: Path, second: Path, members: int, *flags: str) -> None:
+def check_handover(work: Path, first: Path, second: Path, members: int) -> None:
     """SIGUSR2 replaces each member's program, and its snapshots stay."""
     group = mixed_group(work, [_link(work / f"streamdiff-{number}", first) for number in range(members)])
 
@@ -115,21 +102,9 @@ def check_handover(work: Path, first: Path, second: Path, members: int, *flags: 
         kept = eventually("get", "key", "--keyspace=keys", "--at", snapshot, server=member).stdout
         require_data(kept == "before", "a snapshot changed")
 
-    _found(work, group, flags)
     with group:
+        _publish(work, group, "before")
         eventually("put", "key", "before", "--keyspace=keys", server=group)
         snapshot = snapshots.create(group)
         run("put", "key", "after", "--keyspace=keys", server=group)
         _replace_under_load(work, group, first, second, hand_over)
-
-
-def check_removed_flag(work: Path, old: Path, new: Path) -> None:
-    """A server that still runs with a flag which this build lacks refuses the handover, and keeps serving."""
-    with Server(work / "data", "--no-packs", binary=_link(work / "streamdiff", old)) as server:
-        _publish(work, server, "before")
-        before = data_format(server)
-        _link(server.binary, new)
-        said = signal_upgrade(server, "upgrade refused")
-        require("--no-packs" in said, f"the refusal does not name the flag: {said}")
-        require(data_format(server) == before, "the refused upgrade has raised the directory")
-        _require_versions(work, server, "before")

@@ -119,11 +119,10 @@ def check_marks(work: Path, serving: Path, old: Path, new: Path) -> None:
         require(fleet.ask(new, "promote", "default:stable", "wide")["promoted"], "stable was not promoted")
         fleet.ask(new, "status", "default")
 
-        # After a rollback on the new release, only that one opens the directory.
         server.stop()
         server.binary = new
         server.start()
-        fleet.ask(serving, "version", "untag", "stable", *(["--yes"] if serving == new else []))
+        fleet.ask(serving, "version", "untag", "stable", "--yes")
         tags = [tag for each in fleet.ask(old, "version", "log")["versions"] for tag in each["tags"]]
         require(tags == ["wide"], f"removing the channel has left {tags}")
 
@@ -166,11 +165,6 @@ def check_tokens(work: Path, issuer: Path, other: Path) -> None:
         require(cause in said, f"{words} was refused for another cause than {cause!r}: {said}")
 
     operator = issue(issuer, "operator", "init", f"127.0.0.1:{server.port}")
-    # The issuer's server runs first, as before an upgrade. A setup of 0.9.0 without data would need `init --empty`.
-    first = Server(work / "setup/data", setup, binary=issuer)
-    first.port = server.port
-    with first:
-        run("status", "--wait", operator, binary=issuer)
     deploy = ("deploy", "site", work / "dest", "--once")
     with mock.patch.dict(os.environ, XDG_CONFIG_HOME=str(work / "config")), server:
         run("login", operator, binary=issuer)
@@ -259,7 +253,7 @@ def check_lost_hosts(work: Path, old: Path) -> None:
         shutil.rmtree(first.data_dir)
         first.binary = old
         first.start()
-        require("node 1 waits" in first.log_text(), "the emptied first host serves")
+        require("member 1 waits" in first.log_text(), "the emptied first host serves")
         member.stop()
         force_new_group(member)
         ship("forced")

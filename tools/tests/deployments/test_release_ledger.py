@@ -6,7 +6,6 @@ import shlex
 
 import pytest
 
-from atomic_pushes import data_format
 from initialized_server import InitializedServer, command
 from local_files import write_tree
 from streamdiff_tools import Server, wait_until
@@ -48,14 +47,13 @@ def await_event(hook, kind, text):
 def test_withdrawn_content_stays_refused_until_somebody_allows_it(fleet, host):
     fleet.publish("good")
     fleet.publish("harmful")
-    assert data_format(host) == 11, "plain releases leave the way back to the former release open"
     command("rollback", "site", "--message=Checkout fails")
     ask("version", "keep", "1")
     for page in ("fix", "next"):
         fleet.publish(page)
     host.kill()
     host.start()
-    assert (retained(), data_format(host)) == ([4, 3], 12)
+    assert retained() == [4, 3]
 
     for flags in ([], ["--dry-run"], ["--delete-anyway"], ["--batch=1"]):
         said = fleet.publish("harmful", *flags, code=5).stderr

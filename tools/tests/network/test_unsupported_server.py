@@ -10,7 +10,7 @@ from test_versions import grpc_server
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
 
-GENERAL_ERROR = "the server needs StreamDiff 0.9.0 or later: upgrade it"
+GENERAL_ERROR = "the server needs StreamDiff 0.10.0 or later: upgrade it"
 
 
 def refused(*command, server):

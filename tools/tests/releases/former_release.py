@@ -16,7 +16,7 @@ from tcp_proxy import Proxy
 
 FIXTURES = ROOT / "Tests/Fixtures"
 DIRECTORY, PUSH, EXPECTED = "data.tar.xz", "push.grpc", "expected.json"
-NEWEST_FORMAT = 11
+NEWEST_FORMAT = 12
 
 
 def entries(count, name):

@@ -22,8 +22,8 @@ from test_packed_history import database_bytes
 from test_packs import pack_bytes
 from test_repair import break_calls
 
-# The length and the bytes of the log entry that commits feature level 6.
-LEVEL_ENTRY = bytes.fromhex("03000000 02 0c 06")
+# The length and the bytes of the log entry that commits feature level 7.
+LEVEL_ENTRY = bytes.fromhex("03000000 02 0c 07")
 
 
 def layout_files(server):
@@ -32,9 +32,9 @@ def layout_files(server):
     return {path.name: path.read_text() for path in paths if path.exists()}
 
 
-def is_raised(server, mode="alone", to=11):
+def is_raised(server, mode="alone"):
     newest = {"mode": f"{mode}\n", "history-layout": "packs\n", "layout": "packs\n"}
-    return layout_files(server) == newest | {"format": f"streamdiff data {to}\n"}
+    return layout_files(server) == newest | {"format": "streamdiff data 12\n"}
 
 
 def level_entries(server):
@@ -72,9 +72,8 @@ def assert_stops_sound(server):
 def test_a_start_raises_a_recorded_directory_and_keeps_its_content(name, tmp_path):
     recording = RECORDINGS[name]
     server = recording.server(tmp_path)
-    # Only the first use of a ledger raises a directory beyond format 11.
-    newest, needs_raise = max(11, recording.data_format), name not in ("11", "12")
-    assert data_format(server) == recording.data_format and is_raised(server, to=newest) != needs_raise
+    needs_raise = name != "12"
+    assert data_format(server) == recording.data_format and is_raised(server) != needs_raise
     recorded = read_entries(server.data_dir)
     checked = run_json("check", "--data-dir", server.data_dir)
     assert set(roots(checked["state"])) == recording.flushed and checked["state"]["applied"] < checked["log"]["last"]
@@ -82,12 +81,12 @@ def test_a_start_raises_a_recorded_directory_and_keeps_its_content(name, tmp_pat
     assert read_entries(server.data_dir) == recorded
 
     with server:
-        assert is_raised(server, to=newest)
+        assert is_raised(server)
         recording.assert_content(server, tmp_path)
         assert_releases_go_to_packs(server, [server], tmp_path)
         run("verify", "--deep", server=server)
         assert_stops_sound(server)
-    assert server.log_text().count(f"from data format {recording.data_format} to 11") == needs_raise
+    assert server.log_text().count(f"from data format {recording.data_format} to 12") == needs_raise
 
 
 def test_check_expires_no_key_of_a_recorded_directory(tmp_path):
@@ -145,7 +144,7 @@ def test_a_kill_at_each_step_of_the_raise_loses_nothing(name, tmp_path):
     steps = {
         "mode": "mode" not in recorded,
         "history-layout": True,
-        "format": recording.data_format < 11,
+        "format": True,
         "layout": "layout" not in recorded,
     }
     for file in filter(steps.get, steps):
@@ -195,7 +194,7 @@ def test_a_raise_that_finds_no_space_is_completed_once_there_is_room(name, file,
     full.touch()
     with server:
         recording.assert_content(server, tmp_path)
-        assert server.log_text().count("to data format 11 yet") == 1
+        assert server.log_text().count("to data format 12 yet") == 1
         assert layout_files(server).get(file) == recorded.get(file) and not level_entries(server)
         full.unlink()
         wait_until(lambda: is_raised(server) and level_entries(server), 60, "the raise and the level", pause=0.2)

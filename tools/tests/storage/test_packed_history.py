@@ -92,7 +92,7 @@ def test_a_restore_puts_all_versions_in_packs(kind, server, tmp_path):
     run(*backup.backup, server=server)
     run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
     restored = Server(tmp_path / "restored")
-    assert data_format(restored) == 11 and database_bytes(restored) < MIB / 2 < 1.5 * MIB < pack_bytes(restored)
+    assert data_format(restored) == 12 and database_bytes(restored) < MIB / 2 < 1.5 * MIB < pack_bytes(restored)
     with restored:
         assert pulled(restored, tmp_path / "head") == read_tree(new)
         run("version", "revert", "old", server=restored)

@@ -1664,7 +1664,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[19] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[13] =
 {
   {
     "lane",
@@ -1811,66 +1811,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "reads_chunks",
-    20,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, reads_chunks),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "reads_patches",
-    21,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, reads_patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "reads_dense_patches",
-    22,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, reads_dense_patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "reads_word_patches",
-    23,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, reads_word_patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "supports_routing",
-    65,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, supports_routing),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
     "zone",
     66,
     PROTOBUF_C_LABEL_NONE,
@@ -1879,18 +1819,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     offsetof(Streamdiff__V1__PeerHello, zone),
     NULL,
     &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "supports_fleets",
-    67,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PeerHello, supports_fleets),
-    NULL,
-    NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
@@ -1907,21 +1835,14 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   1,   /* field[1] = node_id */
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
-  12,   /* field[12] = reads_chunks */
-  14,   /* field[14] = reads_dense_patches */
-  13,   /* field[13] = reads_patches */
-  15,   /* field[15] = reads_word_patches */
   11,   /* field[11] = release */
-  18,   /* field[18] = supports_fleets */
-  16,   /* field[16] = supports_routing */
-  17,   /* field[17] = zone */
+  12,   /* field[12] = zone */
 };
-static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
+static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 20, 12 },
-  { 65, 16 },
-  { 0, 19 }
+  { 66, 12 },
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1931,10 +1852,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  19,
+  13,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
-  3,  streamdiff__v1__peer_hello__number_ranges,
+  2,  streamdiff__v1__peer_hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -2373,7 +2294,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__patch_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__patch_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_reply__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_reply__field_descriptors[6] =
 {
   {
     "steps",
@@ -2424,18 +2345,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__patch_reply__field_descrip
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "needs",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT32,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchReply, needs),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
     "checksum",
     6,
     PROTOBUF_C_LABEL_NONE,
@@ -2461,18 +2370,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__patch_reply__field_descrip
   },
 };
 static const unsigned streamdiff__v1__patch_reply__field_indices_by_name[] = {
-  5,   /* field[5] = checksum */
+  4,   /* field[4] = checksum */
   1,   /* field[1] = content */
-  6,   /* field[6] = data */
-  4,   /* field[4] = needs */
+  5,   /* field[5] = data */
   2,   /* field[2] = output */
   0,   /* field[0] = steps */
   3,   /* field[3] = unaided */
 };
-static const ProtobufCIntRange streamdiff__v1__patch_reply__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__patch_reply__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 6, 4 },
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__patch_reply__descriptor =
 {
@@ -2482,10 +2391,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__patch_reply__descriptor =
   "Streamdiff__V1__PatchReply",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PatchReply),
-  7,
+  6,
   streamdiff__v1__patch_reply__field_descriptors,
   streamdiff__v1__patch_reply__field_indices_by_name,
-  1,  streamdiff__v1__patch_reply__number_ranges,
+  2,  streamdiff__v1__patch_reply__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__patch_reply__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -1379,10 +1379,9 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descripto
   (ProtobufCMessageInit) streamdiff__v1__machine_report__turn__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[7] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[6] =
 {
   { "LEFT_BEHIND", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND", 0 },
-  { "PENDING_DELETION", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION", 1 },
   { "DELETED", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED", 2 },
   { "EXCLUDED_DATABASE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE", 3 },
   { "EDITED_TREE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE", 4 },
@@ -1390,17 +1389,16 @@ static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__e
   { "LOW_SPACE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LOW_SPACE", 6 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__warning__kind__value_ranges[] = {
-{0, 0},{0, 7}
+{0, 0},{2, 1},{0, 6}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[7] =
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[6] =
 {
-  { "DELETED", 2 },
-  { "EDITED_TREE", 4 },
-  { "EXCLUDED_DATABASE", 3 },
-  { "HIDDEN_FILES", 5 },
+  { "DELETED", 1 },
+  { "EDITED_TREE", 3 },
+  { "EXCLUDED_DATABASE", 2 },
+  { "HIDDEN_FILES", 4 },
   { "LEFT_BEHIND", 0 },
-  { "LOW_SPACE", 6 },
-  { "PENDING_DELETION", 1 },
+  { "LOW_SPACE", 5 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__descriptor =
 {
@@ -1409,11 +1407,11 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__des
   "Kind",
   "Streamdiff__V1__MachineReport__Warning__Kind",
   "streamdiff.v1",
-  7,
+  6,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_number,
-  7,
+  6,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_name,
-  1,
+  2,
   streamdiff__v1__machine_report__warning__kind__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
@@ -2306,7 +2304,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[18] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[16] =
 {
   {
     "groups",
@@ -2477,30 +2475,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "takes_batches",
-    15,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__RolloutSummary, takes_batches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "batch_obstacle",
-    16,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__RolloutSummary, batch_obstacle),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
     "unhealthy",
     17,
     PROTOBUF_C_LABEL_NONE,
@@ -2528,7 +2502,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
   3,   /* field[3] = awaited_running */
-  15,   /* field[15] = batch_obstacle */
   13,   /* field[13] = batches */
   2,   /* field[2] = counts */
   6,   /* field[6] = ended */
@@ -2536,19 +2509,19 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   0,   /* field[0] = groups */
   12,   /* field[12] = held_ms */
   1,   /* field[1] = members */
-  17,   /* field[17] = paced_channels */
+  15,   /* field[15] = paced_channels */
   11,   /* field[11] = revision */
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
-  14,   /* field[14] = takes_batches */
-  16,   /* field[16] = unhealthy */
+  14,   /* field[14] = unhealthy */
   9,   /* field[9] = version_without_channel */
   10,   /* field[10] = warnings */
 };
-static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 18 }
+  { 17, 14 },
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -2558,10 +2531,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  18,
+  16,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
-  1,  streamdiff__v1__rollout_summary__number_ranges,
+  2,  streamdiff__v1__rollout_summary__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__rollout_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -3474,7 +3447,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__forget_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__forget_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[4] =
 {
   {
     "keyspace",
@@ -3495,18 +3468,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_des
     PROTOBUF_C_TYPE_BOOL,
     0,   /* quantifier_offset */
     offsetof(Streamdiff__V1__CollectRequest, all_keyspaces),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "with_copies",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__CollectRequest, with_copies),
     NULL,
     NULL,
     0,             /* flags */
@@ -3540,14 +3501,14 @@ static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_des
 static const unsigned streamdiff__v1__collect_request__field_indices_by_name[] = {
   1,   /* field[1] = all_keyspaces */
   0,   /* field[0] = keyspace */
-  4,   /* field[4] = order_digest */
-  3,   /* field[3] = sources */
-  2,   /* field[2] = with_copies */
+  3,   /* field[3] = order_digest */
+  2,   /* field[2] = sources */
 };
-static const ProtobufCIntRange streamdiff__v1__collect_request__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__collect_request__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 4, 2 },
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
 {
@@ -3557,10 +3518,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
   "Streamdiff__V1__CollectRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__CollectRequest),
-  5,
+  4,
   streamdiff__v1__collect_request__field_descriptors,
   streamdiff__v1__collect_request__field_indices_by_name,
-  1,  streamdiff__v1__collect_request__number_ranges,
+  2,  streamdiff__v1__collect_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__collect_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -856,7 +856,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[12] =
 {
   {
     "versions",
@@ -979,18 +979,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "bakes_fixes",
-    11,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__VersionLog, bakes_fixes),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
     "stable_removed",
     12,
     PROTOBUF_C_LABEL_NONE,
@@ -1016,24 +1004,24 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
   },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
-  10,   /* field[10] = bakes_fixes */
   3,   /* field[3] = draft */
   5,   /* field[5] = index */
   4,   /* field[4] = job */
   2,   /* field[2] = keep */
   1,   /* field[1] = kind */
-  12,   /* field[12] = ledger */
+  11,   /* field[11] = ledger */
   8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
   6,   /* field[6] = own_numbers */
   9,   /* field[9] = rollout */
-  11,   /* field[11] = stable_removed */
+  10,   /* field[10] = stable_removed */
   0,   /* field[0] = versions */
 };
-static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 12, 10 },
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -1043,10 +1031,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  13,
+  12,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
-  1,  streamdiff__v1__version_log__number_ranges,
+  2,  streamdiff__v1__version_log__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

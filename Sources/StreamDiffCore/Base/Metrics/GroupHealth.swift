@@ -192,7 +192,7 @@ package struct GroupHealth: Sendable {
 
   private mutating func collectAlarms() {
     for report in rows.compactMap(\.report) {
-      for alarm in report.alarms.map(\.inCurrentWords) {
+      for alarm in report.alarms {
         // An alarm about another member begins with that member's name.
         let subject = rows.first { alarm.problem.hasPrefix("member \($0.member.node.rawValue) ") }
         // The others cannot tell a member that is not serving from one that is down.
@@ -251,8 +251,7 @@ extension Alarm {
     Alarm(
       .critical, "a member of the superseded group \(group) runs at \(address), and is not fenced",
       remedy:
-        "Stop it, because clients may still use it. It fences itself only if it runs 0.10.0 or later, and can reach its successor."
-    )
+        "Stop it, because clients may still use it. It fences itself only if it can reach its successor.")
   }
 
   fileprivate static func stranger(_ report: GroupHealth.Report, at address: String, to first: String)
@@ -285,13 +284,5 @@ extension HealthLevel {
     case .warning: 2
     case .critical: 3
     }
-  }
-}
-
-extension Alarm {
-  /// The former release calls a member "node". One problem must count once while a group upgrades.
-  fileprivate var inCurrentWords: Alarm {
-    guard problem.hasPrefix("node ") else { return self }
-    return .init(level, "member" + problem.dropFirst("node".count), remedy: remedy)
   }
 }

@@ -2,7 +2,6 @@
 package struct SuccessionAnswer: Hashable, Sendable {
   package var group: GroupID
   package var node: NodeID
-  /// Empty from a release that knows no fence.
   package var succession: GroupSuccession = GroupSuccession()
   /// The members that the replica has just heard.
   package var connected: [NodeID] = []

@@ -1,6 +1,6 @@
 /// The number of a release of StreamDiff. Its parts compare as numbers, so 0.10.0 is later than 0.9.0.
 package struct ReleaseNumber: Hashable, Comparable, Sendable, CustomStringConvertible {
-  private static let release = "0.10.0"
+  private static let release = "0.11.0"
   /// The release of this program.
   package static let current: ReleaseNumber = ReleaseNumber(release)!
 
@@ -35,26 +35,14 @@ package struct ReleaseNumber: Hashable, Comparable, Sendable, CustomStringConver
 ///
 /// Each side of a connection checks the floor before the roster sees the hello, and `member add` checks it too. No
 /// other code asks for a member's release. A refused member keeps running and counts as unreachable, and any refusal
-/// that it sends back is ignored. A replica that waits to be added has no status, so `member add` may accept an
-/// outdated one as a learner, which is refused once it has joined.
+/// that it sends back is ignored.
 package enum ReleaseFloor {
   /// The former release. Raise it when work on the next release begins.
-  package static let oldest: ReleaseNumber = ReleaseNumber(major: 0, minor: 9, patch: 0)
+  package static let oldest: ReleaseNumber = ReleaseNumber(major: 0, minor: 10, patch: 0)
 
-  package static func admits(_ release: ReleaseNumber) -> Bool { release >= oldest }
-
-  /// Why the sender of a hello cannot be a member; `nil` unless its release is known to be too old.
-  ///
-  /// The hello of release 0.9.0 states no release. Such a sender is judged by the entries that it can read, and by its status.
-  /// - Parameter reported: the release in the sender's status, if that is known.
-  package static func refusal(of hello: PeerHello, reported: ReleaseNumber? = nil) -> PeerRefusal? {
-    let isAdmitted: Bool
-    if let release = hello.release ?? reported {
-      isAdmitted = admits(release)
-    } else {
-      isAdmitted = hello.newestKind >= Command.kindOfBatches
-    }
-    guard !isAdmitted else { return nil }
+  /// Why the sender of a hello cannot be a member; `nil` if its release is supported. Every supported release states its number.
+  package static func refusal(of hello: PeerHello) -> PeerRefusal? {
+    if let release = hello.release, release >= oldest { return nil }
     return PeerRefusal(.foreign, "\(problem(of: hello.node)): upgrade it to \(oldest) first")
   }
 

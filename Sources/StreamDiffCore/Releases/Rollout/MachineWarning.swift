@@ -1,11 +1,8 @@
 /// Something in a machine's DEST that its operator should know. It changes no state of the machine.
 package struct MachineWarning: Hashable, Sendable {
-  /// In the order of rollout.proto.
   package enum Kind: String, CaseIterable, Sendable {
     /// A former tree has files that no version has, and the machine keeps them.
     case leftBehind = "left_behind"
-    /// The same on a machine of release 0.9.0, whose `pull --atomic` deletes them with that tree.
-    case pendingDeletion = "pending_deletion"
     /// The machine has deleted logs for space, or files that `.streamdiffholds` gives up.
     case deleted
     case excludedDatabase = "excluded_database"
@@ -55,9 +52,6 @@ package struct MachineWarning: Hashable, Sendable {
     case .leftBehind:
       return "a switch has left files behind that no version has, on \(machines): \(list). "
         + "They are in DEST/trees, and later in DEST/set-aside. \(flags)"
-    case .pendingDeletion:
-      return "a switch has left files behind that no version has, on \(machines): \(list). "
-        + "The pull deletes them with their tree, until you upgrade it. \(flags)"
     case .deleted:
       return
         "files that no version has were deleted on \(machines): \(list). The machine's log names each. \(flags)"

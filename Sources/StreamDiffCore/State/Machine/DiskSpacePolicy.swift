@@ -85,9 +85,7 @@ extension Command {
     case .version(let command): command.spaceDemand
     // A leader serves nothing until the first entry of its term is committed.
     case .openSession(let opening) where Epoch.isOpened(by: opening): .upkeep
-    // Before a member logs a level above the baseline, it replaces the file `format`.
-    case .featureLevel(let level): level > .baseline ? .newData : .deletion
-    case .dropKeyspace, .control, .openSession: .deletion
+    case .featureLevel, .dropKeyspace, .control, .openSession: .deletion
     case .noop, .expireSessions, .leave, .seal, .members, .mark, .verdict: .upkeep
     }
   }

@@ -3,7 +3,8 @@
 /// A leader commits `baseline` by itself. It commits a higher level right before the first command that requires it, provided that
 /// all members support it. From then on the group refuses members that do not.
 ///
-/// A new level needs a case here and in `requiredLevel`, at least one new kind of log entry, and a data directory format.
+/// A new level needs a case here and in `requiredLevel`, at least one new kind of log entry, and a data directory format. A
+/// directory must have that format before its log or its state gets the level, so that the former release refuses it.
 public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   /// Keys, directories and sessions.
   case base = 0
@@ -23,7 +24,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case ledger = 7
 
   /// The highest level that every member supports, whichever release it runs.
-  package static let baseline: FeatureLevel = .batches
+  package static let baseline: FeatureLevel = .ledger
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 

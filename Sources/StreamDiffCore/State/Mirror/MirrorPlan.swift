@@ -37,7 +37,7 @@ package struct MirrorPlan: Sendable {
   private var target: [VersionTag: Digest] = [:]
   private var isSourceVersioned: Bool = false
   private var isTargetVersioned: Bool = false
-  /// A server of the former release does not record the removal of `stable`, so the plan remembers the channel too.
+  /// Stays set if the source loses its record of a removal, as when the keyspace is dropped.
   private var hasHadStable: Bool = false
   /// What each channel has named when the mirror last dealt with it, successfully or not.
   private var settled: [VersionTag: Roots] = [:]

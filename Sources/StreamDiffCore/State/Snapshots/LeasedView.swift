@@ -14,8 +14,6 @@ package struct LeasedView: Hashable, Sendable {
   package var lastVersions: [KeyspaceName: LastVersion] = [:]
   /// The versions that a pull from the view can name, for each versioned keyspace.
   package var histories: [KeyspaceName: TaggedHistory] = [:]
-  /// Describes the tags of the versioned keyspaces that `histories` lacks. The client asks for them apart from the view.
-  package var omittedTags: [KeyspaceName: String] = [:]
   /// Whether the holder may read every keyspace, including those that do not exist yet.
   package var isComplete: Bool
 

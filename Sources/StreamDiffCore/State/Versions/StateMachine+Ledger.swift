@@ -1,5 +1,5 @@
-/// Keeps the `ReleaseLedger` of a keyspace. Below `FeatureLevel.ledger` no command reads or writes it, so that all members
-/// of a mixed group, and every replay, reach the same state.
+/// Keeps the `ReleaseLedger` of a keyspace. Below `FeatureLevel.ledger` no command reads or writes it, so that the replay
+/// of an older log reaches the same state.
 extension VersionedKeyspace {
   func changeLedger<T: StateTransaction>(
     in transaction: inout T, _ hasher: inout SHA256, _ change: (inout ReleaseLedger) -> Void
@@ -50,31 +50,5 @@ extension EntrySource {
       ledger.record(try moves(of: tag, in: history), of: tag, among: versions)
     }
     return ledger
-  }
-
-  /// Whether a command would lose something below `FeatureLevel.ledger`. A group that never does so can still be downgraded.
-  package func gainsFromLedger(_ action: VersionCommand.Action, in history: KeyspaceRecord) throws(StoreError)
-    -> Bool
-  {
-    let versions: [VersionRecord] = try versions(in: history)
-    switch action {
-    case .untag(.stable): return versions.version(.tag(.stable)) != nil
-    case .move(let change): if change.leadsBack(among: versions) { return true }
-    case .batches(let batches): if case .rollBack = batches.kind { return true }
-    case .publish, .revert, .tag, .untag, .keep: break
-    case .enable, .begin, .discard, .step, .finish, .amend: return false
-    }
-    let released: Set<VersionNumber> = try released(among: versions, in: history)
-    let hasPreview = !released.isEmpty && versions.dropLast().contains { !released.contains($0.number) }
-    if hasPreview { return true }
-    return try !completeLedger(in: history).isEmpty
-  }
-}
-
-extension TagChange {
-  fileprivate func leadsBack(among versions: [VersionRecord]) -> Bool {
-    guard let target else { return true }
-    guard let current = versions.version(.tag(tag)), let next = versions.version(target) else { return false }
-    return next.number < current.number || note.isOfSkippingRollback
   }
 }

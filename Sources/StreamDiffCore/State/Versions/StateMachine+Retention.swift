@@ -2,8 +2,7 @@
 ///
 /// Beside the versions that tags hold, a keyspace retains `keep` in this order: the two newest, because their jobs may
 /// be about to move a channel; those that `stable` has named; and the others. The second rule applies only from
-/// `FeatureLevel.ledger` on, so that the members of a mixed group, and a replay of an old log, forget the same
-/// versions.
+/// `FeatureLevel.ledger` on, so that the replay of an older log forgets the same versions.
 extension EntrySource {
   /// The retained versions that `stable` has named. Those from before its recorded moves count too, if moves are missing.
   func released(among versions: [VersionRecord], in history: KeyspaceRecord) throws(StoreError)

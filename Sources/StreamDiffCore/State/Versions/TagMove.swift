@@ -99,17 +99,13 @@ package struct TagMove: Hashable, Sendable {
 /// The upper half of its session id tells it apart.
 extension TagMove {
   /// "rollback" in ASCII.
-  fileprivate static let skippingMark: UInt64 = 0x726f_6c6c_6261_636b
+  private static let skippingMark: UInt64 = 0x726f_6c6c_6261_636b
 
-  package var isSkippingRollback: Bool { note.isOfSkippingRollback }
+  package var isSkippingRollback: Bool { note.session.high == Self.skippingMark }
 
   package static func skippingSession(for session: SessionID) -> SessionID {
     SessionID(high: skippingMark, low: session.high ^ session.low)
   }
-}
-
-extension VersionNote {
-  var isOfSkippingRollback: Bool { session.high == TagMove.skippingMark }
 }
 
 extension TagChange {

@@ -67,12 +67,11 @@ package struct SavedKeyspace: Sendable {
 extension StreamDiffClient {
   /// Runs `body` with one keyspace of a snapshot. Any member can supply it, and the leader may change meanwhile.
   package func withKeyspace<Value>(
-    _ keyspace: KeyspaceName, ofSnapshot index: LogIndex, observer: any TransferObserver,
-    _ body: (SavedKeyspace) async throws -> Value
+    _ keyspace: KeyspaceName, ofSnapshot index: LogIndex, _ body: (SavedKeyspace) async throws -> Value
   ) async throws -> Value {
     try await withSnapshot(at: index) { client in
       let reader = SnapshotReader(of: keyspace, at: index, with: client)
-      let saved: SavedKeyspace = try await client.open(reader, observer: observer)
+      let saved: SavedKeyspace = try await client.open(reader)
       let renewal = Task { try await reader.renewLease() }
       defer { renewal.cancel() }
       return try await withTaskCancellationHandler {
@@ -83,18 +82,12 @@ extension StreamDiffClient {
     }
   }
 
-  private func open(_ reader: SnapshotReader, observer: any TransferObserver) async throws -> SavedKeyspace {
+  private func open(_ reader: SnapshotReader) async throws -> SavedKeyspace {
     guard let manifest = connection.snapshot else { preconditionFailure("the client reads no snapshot") }
     let name = "snapshot \(reader.index.rawValue)"
     do {
-      do {
-        let remote = try await SnapshotKeyspace(reader, in: manifest, named: name)
-        return SavedKeyspace(channels: remote) { try await remote.newest() }
-      } catch let error as RPCError where error.status.code == .unimplemented {
-        let export: ExportReader = try await download(reader.keyspace, observer: observer)
-        let channels = try BackupChannels(of: reader.keyspace, in: export, named: name)
-        return SavedKeyspace(channels: channels) { .export(export) }
-      }
+      let remote = try await SnapshotKeyspace(reader, in: manifest, named: name)
+      return SavedKeyspace(channels: remote) { try await remote.newest() }
     } catch let error as RPCError where error.status.code == .permissionDenied {
       throw ClientFailure(
         .refused,

@@ -44,17 +44,6 @@ struct GroupHealthTests {
     #expect(health.findings[0].alarm.remedy.contains("member remove 3"))
   }
 
-  @Test("an alarm in the former release's words is the same finding")
-  func formerWords() throws {
-    let former: Answer = Self.member(2, lost: [3]) { report in
-      let remedy: String = report.alarms[0].remedy
-      report.alarms = [Alarm(.warning, "node 3 at host3 is unreachable", remedy: remedy)]
-    }
-    let health = try #require(GroupHealth([Self.member(1, lost: [3]), former, Self.silent(3)]))
-    #expect(health.rows.map(\.level) == [.ok, .ok, .warning])
-    #expect(health.findings.map(\.reporters) == [[NodeID(1), NodeID(2)]])
-  }
-
   @Test(
     "without a majority no remedy is a removal, whatever the survivor believes",
     arguments: [0, 1, 2] as [UInt64])

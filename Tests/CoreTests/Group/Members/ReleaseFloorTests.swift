@@ -8,7 +8,6 @@ import Testing
     let releases = try texts.map { try #require(ReleaseNumber($0)) }
     #expect(releases.reversed().sorted() == releases)
     #expect(releases.map(\.description) == ["0.8.12", "0.9.0", "0.9.1", "0.10.0", "1.0.0"])
-    #expect(releases.map(ReleaseFloor.admits) == [false, true, true, true, true])
     #expect(ReleaseFloor.oldest < ReleaseNumber.current)
   }
 
@@ -18,23 +17,18 @@ import Testing
   func malformed(text: String) { #expect(ReleaseNumber(text) == nil) }
 
   @Test(
-    "a member is judged by its hello, then by its status, then by the entries that it reads",
-    arguments: [
-      ("0.10.0", "", true, true), ("0.11.0", "", true, true), ("0.8.0", "", true, false),
-      ("0.10.0", "0.1.0", true, true), ("", "0.9.0", true, true), ("", "0.8.0", true, false),
-      ("", "embedded", true, true), ("", "", false, false),
-    ])
-  func judgement(stated: String, reported: String, readsBatches: Bool, isAdmitted: Bool) {
+    "a member is judged by the release in its hello",
+    arguments: [("0.10.0", true), ("0.11.0", true), ("1.0.0", true), ("0.9.9", false), ("", false)])
+  func judgement(stated: String, isAdmitted: Bool) {
     var hello = PeerHello(
       node: NodeID(2), directory: DirectoryID(high: 0, low: 2), process: 1, group: nil, peers: [], held: .none
     )
     hello.release = ReleaseNumber(stated)
-    if !readsBatches { hello.newestKind = 21 }
-    let refusal = ReleaseFloor.refusal(of: hello, reported: ReleaseNumber(reported))
+    let refusal = ReleaseFloor.refusal(of: hello)
     #expect((refusal == nil) == isAdmitted)
     guard let refusal else { return }
     // Any other code would stop the refused member.
     #expect(refusal.code == .foreign)
-    #expect(refusal.detail.hasPrefix("member 2 ") && refusal.detail.hasSuffix("upgrade it to 0.9.0 first"))
+    #expect(refusal.detail.hasPrefix("member 2 ") && refusal.detail.hasSuffix("upgrade it to 0.10.0 first"))
   }
 }

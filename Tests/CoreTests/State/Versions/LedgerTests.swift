@@ -36,10 +36,6 @@ struct LedgerTests {
     return (0...20).filter { ledger.withdrawal(of: root($0), from: channel) != nil }
   }
 
-  private func gains(_ action: VersionCommand.Action) throws -> Bool {
-    try state.base.store.gainsFromLedger(action, in: history)
-  }
-
   @Test(
     "a rollback withdraws what it leaves and passes, beyond the versions and the channel, until a release names it"
   )
@@ -76,10 +72,8 @@ struct LedgerTests {
   @Test("below its level no command writes it, and the next move adds the rollbacks from that time")
   func beforeLevel() throws {
     try release([1, 2])
-    #expect(try !gains(.move(change(to: 2))) && !gains(.keep(1)))
-    #expect(try gains(.move(change(to: nil))) && gains(.move(change(to: 1))) && gains(.untag(.stable)))
     try state.apply(.move(change(to: nil)))
-    #expect(try ledger.isEmpty && gains(.keep(1)))
+    #expect(try ledger.isEmpty)
     #expect(try state.base.store.completeLedger(in: history).withdrawals.map(\.root) == [root(2)])
     try raise()
     try release([3])
@@ -106,7 +100,6 @@ struct LedgerTests {
   func retention(hasLevel: Bool) throws {
     try release(1...5)
     try release([6, 7], on: preview)
-    #expect(try gains(.keep(10)))
     if hasLevel { try raise() }
     try release(8...15, on: preview)
     let expected: [UInt64] = hasLevel ? [1, 2, 3, 4, 5, 11, 12, 13, 14, 15] : Array(4...15)

@@ -266,40 +266,13 @@ struct  Streamdiff__V1__PeerHello
    */
   char *release;
   /*
-   * Every supported release has the features of fields 20 to 23, 65 and 67. Members set them all, because 0.9.0 reads them.
-   */
-  /*
-   * the sender accepts PeerMessage.chunk
-   */
-  protobuf_c_boolean reads_chunks;
-  /*
-   * the sender accepts PeerMessage.patched_append
-   */
-  protobuf_c_boolean reads_patches;
-  /*
-   * its patches may hold the differences between old and new bytes
-   */
-  protobuf_c_boolean reads_dense_patches;
-  /*
-   * and the differences between old and new numbers
-   */
-  protobuf_c_boolean reads_word_patches;
-  /*
-   * the sender answers read_index and probe
-   */
-  protobuf_c_boolean supports_routing;
-  /*
    * --zone
    */
   char *zone;
-  /*
-   * the sender reads `operator KEYSPACE` in its roles, and MachineReport.interval_ms
-   */
-  protobuf_c_boolean supports_fleets;
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
 
 
 /*
@@ -402,7 +375,7 @@ struct  Streamdiff__V1__PatchRequest
   ProtobufCBinaryData from_root;
   ProtobufCBinaryData to_root;
   /*
-   * always 31, the bits of the five features of patches. A request for fewer is refused
+   * always 31, because 0.10.0 refuses any other request
    */
   uint32_t abilities;
   /*
@@ -443,10 +416,6 @@ struct  Streamdiff__V1__PatchReply
    */
   uint64_t unaided;
   /*
-   * always 31, as `abilities`
-   */
-  uint32_t needs;
-  /*
    * with data: CRC-32C of the whole patch
    */
   uint32_t checksum;
@@ -454,7 +423,7 @@ struct  Streamdiff__V1__PatchReply
 };
 #define STREAMDIFF__V1__PATCH_REPLY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_reply__descriptor) \
-    , 0, 0, 0, 0, 0, 0, {0,NULL} }
+    , 0, 0, 0, 0, 0, {0,NULL} }
 
 
 /*

@@ -82,10 +82,6 @@ typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND = 0,
   /*
-   * only from release 0.9.0, whose `pull --atomic` deletes such files with their tree
-   */
-  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION = 1,
-  /*
    * such files have been deleted since the switch before the last
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED = 2,
@@ -557,14 +553,6 @@ struct  Streamdiff__V1__RolloutSummary
   size_t n_batches;
   Streamdiff__V1__BatchProgress **batches;
   /*
-   * always set
-   */
-  protobuf_c_boolean takes_batches;
-  /*
-   * only 0.9.0 sets it, in place of `takes_batches`
-   */
-  char *batch_obstacle;
-  /*
    * machines that follow, are not silent, and report UNHEALTHY
    */
   uint32_t unhealthy;
@@ -576,7 +564,7 @@ struct  Streamdiff__V1__RolloutSummary
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL, 0, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0,NULL }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL, 0, 0, 0,NULL, 0, 0,NULL }
 
 
 /*
@@ -815,10 +803,6 @@ struct  Streamdiff__V1__CollectRequest
   char *keyspace;
   protobuf_c_boolean all_keyspaces;
   /*
-   * always set, because 0.9.0 sends copies and orders only then
-   */
-  protobuf_c_boolean with_copies;
-  /*
    * leaves out the copies from these processes, which the caller asks itself
    */
   size_t n_sources;
@@ -830,7 +814,7 @@ struct  Streamdiff__V1__CollectRequest
 };
 #define STREAMDIFF__V1__COLLECT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__collect_request__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, 0,NULL, 0 }
+    , (char *)protobuf_c_empty_string, 0, 0,NULL, 0 }
 
 
 /*

@@ -60,7 +60,7 @@ struct  Streamdiff__V1__AmendResponse
 {
   ProtobufCMessage base;
   /*
-   * false while a member of the group runs a release that keeps no ledger
+   * false if the group cannot take feature level 7 yet, as on a full disk
    */
   protobuf_c_boolean stored;
 };
@@ -163,10 +163,6 @@ struct  Streamdiff__V1__VersionLog
    */
   Streamdiff__V1__BatchRollout *rollout;
   /*
-   * `rollout` is a release that has moved first, and the leader times its bake
-   */
-  protobuf_c_boolean bakes_fixes;
-  /*
    * the tag "stable" was removed once; it may exist again
    */
   protobuf_c_boolean stable_removed;
@@ -178,7 +174,7 @@ struct  Streamdiff__V1__VersionLog
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, 0, {0,NULL} }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, {0,NULL} }
 
 
 /*

@@ -12,8 +12,8 @@ import Synchronization
 /// Every member saves the keys that its peers present, because it may later lead or be forced while they are gone. The
 /// leader adds those of former members to the group's record, which every member obeys.
 ///
-/// The leader can bar only a key that it has seen, and none while a member lacks `FeatureLevel.ledger` or a disk is
-/// full. After a renewal, a member connects to its peers again, so that they see its new key. A barred key has no role,
+/// The leader can bar only a key that it has seen, and none while a disk is full.
+/// After a renewal, a member connects to its peers again, so that they see its new key. A barred key has no role,
 /// but may call `Peer.Succession`, so that the fence works.
 final class MemberKeyKeeper: Sendable {
   private struct Saved {
@@ -82,7 +82,7 @@ final class MemberKeyKeeper: Sendable {
 
   // MARK: As the leader
 
-  /// Records the keys of former members. In a mixed group or on a full disk, it does nothing yet.
+  /// Records the keys of former members. On a full disk, it does nothing yet.
   func barFormerMembers(of replica: Replica) async throws {
     guard let group = replica.members, group[replica.raft.id] != nil else { return }
     let current = record(in: replica)
