@@ -1,4 +1,5 @@
 // Other modules' types in the supported API, so that `import StreamDiffSync` is enough.
+@_exported import enum StreamDiffCore.Danger
 @_exported import struct StreamDiffCore.Digest
 @_exported import struct StreamDiffCore.KeyDeadline
 @_exported import enum StreamDiffCore.KeyspaceKind
