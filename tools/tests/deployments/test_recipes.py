@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import shutil
 
 import pytest
 
@@ -79,6 +80,7 @@ def application(number):
     return {"public/index.php": index, "lib.php": b"<?php echo %d;" % number}
 
 
+@pytest.mark.skipif(not shutil.which("php-cgi"), reason="needs PHP, which `tools/setup full` installs")
 def test_php_runs_each_version_at_once_only_with_the_resolved_root(machine):
     def start(name, block):
         php = machine.enter_context(PHP(machine.work / f"php-{name}"))

@@ -31,6 +31,8 @@ expect.set_options(timeout=60_000)
 
 @pytest.fixture(scope="module")
 def browser():
+    if not shutil.which("chromium"):
+        pytest.skip("needs Chromium, which `tools/setup full` installs")
     with sync_playwright() as playwright:
         # The browser resolves no names, so it can reach only the servers of these tests.
         flags = ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]

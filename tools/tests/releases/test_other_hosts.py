@@ -3,6 +3,7 @@
 import os
 import platform
 import random
+import shutil
 import subprocess
 
 import pytest
@@ -23,6 +24,7 @@ def succeed(*command, **options):
 
 @pytest.mark.main_rows("qemu64")
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="emulates x86-64 processors")
+@pytest.mark.skipif(not shutil.which("qemu-x86_64"), reason="needs QEMU, which `tools/setup full` installs")
 @pytest.mark.parametrize("processor", ["Nehalem", "qemu64"])
 def test_an_old_processor_pushes_and_pulls(server, tmp_path, processor):
     """Nehalem has SSE 4.2 and no PCLMULQDQ. The other one has neither."""
