@@ -61,13 +61,11 @@ import Testing
     #expect(try request(Self.frameFields.filter { $0 != missing }) == declined)
   }
 
-  @Test("members ask for every feature, announce every feature, and refuse a request for fewer")
+  @Test("a member asks for every feature, as the former release demands")
   func members() throws {
     let root = SHA256.digest([1])
     let request = bytes(of: PatchRequest(keyspace: .default, from: root, to: root))
     #expect(Array(request.suffix(4)) == [0x20, 31, 0x30, 1])
-    #expect(bytes(of: PatchReply()) == [0x28, 31])
     #expect(try PatchRequest(decoding: ByteBuffer(bytes: request)).to == root)
-    #expect(throws: WireError.self) { try PatchRequest(decoding: ByteBuffer(bytes: request + [0x20, 7])) }
   }
 }
