@@ -246,6 +246,17 @@ for target in package.targets where target.isTest && !(sweepsFully && target.nam
   target.swiftSettings?.append(.unsafeFlags(flags, .when(configuration: .release)))
 }
 
+// tools/build --edit names the modules that an optimized build compiles file by file.
+if let edited = Context.environment["STREAMDIFF_EDIT"]?.split(separator: ",") {
+  let flags = [
+    "-no-whole-module-optimization", "-incremental", "-enable-batch-mode", "-driver-batch-size-limit", "1000",
+  ]
+  for target in package.targets {
+    if edited.contains(target.name[...]) { target.swiftSettings?.append(.unsafeFlags(flags)) }
+    if target.name == "streamdiff" { target.swiftSettings?.append(.define("EDIT_BUILD")) }
+  }
+}
+
 /// Puts RocksDB and the Swift runtime into the program, which saves about a quarter of the CPU time of a short command.
 @MainActor func linkStatically(_ program: Target) {
   // The shims replace two symbols of RocksDB, and CStaticRuntime two of libdispatch.

@@ -46,7 +46,12 @@ enum Program {
 /// Every command states its `commandName`. Otherwise ArgumentParser derives it with `String(describing:)` at each start,
 /// which searches all conformances in the program three times for each command.
 struct StreamDiff: AsyncParsableCommand {
-  private static let release = ReleaseNumber.current.description
+  #if EDIT_BUILD
+    /// tools/package and tools/bench recognize the program of `tools/build --edit` by this suffix.
+    private static let release: String = "\(ReleaseNumber.current)-edit"
+  #else
+    private static let release: String = ReleaseNumber.current.description
+  #endif
   /// tools/package adds the commit when it links, so that a new commit recompiles nothing.
   static let version =
     dlsym(nil, "streamdiff_commit").map {

@@ -28,7 +28,6 @@ hop are the program's own count; those on the link include packet headers.
 """
 
 import argparse
-import json
 import os
 import statistics
 import sys
@@ -46,6 +45,7 @@ from machine_jobs import measure_first_copies, measure_rollbacks
 from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
+from saved_results import save_results
 from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
 from slowdowns import MAX_SLOWDOWN, Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import ROOT, main, require
@@ -338,7 +338,7 @@ def save(results: Results, options: argparse.Namespace) -> None:
     ]
     machine = {"processor": processor()[0], "cores": len(os.sched_getaffinity(0))}
     settings = {"scale": options.scale}
-    options.output.write_text(json.dumps(machine | settings | {"runs": runs}, indent=1) + "\n")
+    save_results(options.output, machine | settings | {"runs": runs})
 
 
 def parse_options() -> argparse.Namespace:

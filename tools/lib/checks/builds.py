@@ -25,6 +25,11 @@ def is_optimized(binary: Path) -> bool:
     return binary.resolve().parent.name != "debug"
 
 
+def is_edit_build(version: str) -> bool:
+    """Whether this output of `--version` is that of a program from `tools/build --edit`."""
+    return "-edit" in version
+
+
 @functools.cache
 def runtime_directory() -> Path:
     """The toolchain's usr/lib/swift."""
@@ -43,7 +48,7 @@ def built_program() -> Path:
     """Brings the chosen program up to date. That never starts an optimized build."""
     program = chosen_program()
     if not os.environ.get("STREAMDIFF_BIN") and not is_optimized(program):
-        subprocess.run([ROOT / "tools/build", "--debug"], stdout=sys.stderr, check=True)
+        subprocess.run([ROOT / "tools/build", "--debug", "--whole"], stdout=sys.stderr, check=True)
     return program
 
 

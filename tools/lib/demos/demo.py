@@ -1,4 +1,4 @@
-"""What tools/demo shows once the program is built."""
+"""What tools/demo shows once the program is built. With `--fetch`, it only brings its input into the cache."""
 
 import filecmp
 import os
@@ -148,9 +148,13 @@ def ship(server: Server, old: pathlib.Path, new: pathlib.Path, site: pathlib.Pat
     return steps
 
 
+def fetch() -> tuple[pathlib.Path, pathlib.Path, str]:
+    return trees("5.2", "5.2.7", "Django")
+
+
 def demo():
     say("input")
-    old, new, name = trees()
+    old, new, name = fetch()
     print(f"{name}, old: {describe(old)}\n{name}, new: {describe(new)}")
     with scratch() as work, Server(pathlib.Path(work, "data")) as server:
         steps = ship(server, old, new, pathlib.Path(work, "site"))
@@ -165,6 +169,6 @@ def demo():
 
 if __name__ == "__main__":
     try:
-        demo()
+        fetch() if sys.argv[1:] == ["--fetch"] else demo()
     except Failure as failure:
         sys.exit(f"FAILED demo: {failure}")

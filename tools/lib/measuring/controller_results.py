@@ -1,6 +1,5 @@
 """The results of `tools/bench controller`: their file, their medians and their table."""
 
-import json
 import os
 import statistics
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import Any, NamedTuple, Self
 
 from bulk_trial import Cost
 from hardware import processor
+from saved_results import save_results
 from streamdiff_tools import ROOT
 from tables import header, row
 
@@ -59,8 +59,7 @@ class Results(NamedTuple):
         return cls(saved["processor"], saved["cores"], saved["repeats"], saved["former_release"], rows)
 
     def save(self, file: Path) -> None:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(json.dumps(self._asdict() | {"rows": [each._asdict() for each in self.rows]}, indent=1) + "\n")
+        save_results(file, self._asdict() | {"rows": [each._asdict() for each in self.rows]})
 
     @property
     def conditions(self) -> str:

@@ -2,7 +2,6 @@
 
 import argparse
 import contextlib
-import json
 import os
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from hardware import processor
 from host_models import HOSTS
 from lab import Lab
 from link_transfers import direct, random_files, relayed, with_rsync
+from saved_results import save_results
 from streamdiff_tools import ROOT, Failure, cache_directory, require, scratch
 from tables import header, row
 
@@ -144,7 +144,7 @@ def save(arrivals: dict[Cell, Arrival], window: Window) -> None:
     settings = {"processor": processor()[0], "cores": len(os.sched_getaffinity(0))}
     times = {"skip": window.skip, "seconds": window.seconds}
     shares = {cell.name: share(cell, arrival) for cell, arrival in arrivals.items()}
-    RESULTS.write_text(json.dumps(settings | times | {"shares": shares}, indent=1) + "\n")
+    save_results(RESULTS, settings | times | {"shares": shares})
 
 
 def bench(options: argparse.Namespace) -> str:

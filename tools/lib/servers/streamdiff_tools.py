@@ -202,15 +202,15 @@ def _unpack(wheel, destination):
         path.unlink()
 
 
-def trees(old=OLD):
-    """The old and the new source tree: botocore's wheels, or a tree of this machine and a changed copy.
+def trees(old=OLD, new=NEW, project="botocore"):
+    """The old and the new source tree: two wheels of a project, or a tree of this machine and a changed copy.
 
     Returns (old, new, name). Kept in the cache directory, made whole before they get their names.
     """
     cache = cache_directory()
     found = []
-    for version in (old, NEW):
-        destination = cache / f"botocore-{version}"
+    for version in (old, new):
+        destination = cache / f"{project}-{version}"
         if not destination.is_dir():
             with scratch() as work:
                 work = pathlib.Path(work)
@@ -228,18 +228,18 @@ def trees(old=OLD):
                         "1",
                         "-d",
                         work,
-                        f"botocore=={version}",
+                        f"{project}=={version}",
                     ],
                     capture_output=True,
                 )
                 wheels = list(work.glob("*.whl"))
                 if fetched.returncode or not wheels:
                     return _fallback(cache)
-                unpacked = cache / f".botocore-{version}-{os.getpid()}"
+                unpacked = cache / f".{project}-{version}-{os.getpid()}"
                 _unpack(wheels[0], unpacked)
                 unpacked.rename(destination)
         found.append(destination)
-    return found[0], found[1], "botocore"
+    return found[0], found[1], project
 
 
 def _fallback(cache):

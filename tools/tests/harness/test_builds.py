@@ -10,6 +10,8 @@ from builds import chosen_program, is_optimized
 from local_files import write_tree
 from streamdiff_tools import BINARY, ROOT, Server
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def checkout(tmp_path, monkeypatch):
@@ -47,11 +49,11 @@ def test_an_optimized_build_is_taken_until_a_source_changes(checkout, newer_sour
     optimized_build(checkout, newer_source)
     assert chosen_program(checkout).parent.name == expected
     build, _, calls = demo(checkout)
-    assert (build, calls) == (expected, ["build --debug"] if expected == "debug" else [])
+    assert (build, calls) == (expected, ["build --debug --whole"] if expected == "debug" else [])
 
 
 def test_the_demo_optimizes_only_when_asked(checkout):
-    assert demo(checkout) == ("debug", ["tools/lib/demos/demo.py"], ["build --debug"])
+    assert demo(checkout) == ("debug", ["tools/lib/demos/demo.py"], ["build --debug --whole"])
     migration = ["tools/lib/demos/demo_migrate.py", "--keys", "5"]
     assert demo(checkout, "--migrate", "--release", "--keys", "5") == ("release", migration, ["build "])
 
@@ -63,7 +65,32 @@ def test_a_wrong_flag_of_the_demo_builds_nothing(checkout):
     assert not (checkout / "calls").exists()
 
 
-@pytest.mark.quick
+@pytest.fixture
+def edit_build(tmp_path, monkeypatch):
+    """Stands in for the program of `tools/build --edit`."""
+    program = write_tree(tmp_path, {"streamdiff": b"#!/bin/sh\necho 0.11.0-edit\n"}) / "streamdiff"
+    program.chmod(0o755)
+    monkeypatch.setenv("STREAMDIFF_BIN", str(program))
+
+
+def test_no_figure_for_the_manual_comes_from_an_edit_build(edit_build, tmp_path, monkeypatch):
+    done = subprocess.run([ROOT / "tools/bench", "loopback"], capture_output=True, text=True)
+    assert done.returncode == 64 and "tools/bench --edit" in done.stderr
+    code = f"import pathlib, saved_results; saved_results.save_results(pathlib.Path('{tmp_path}/results'), {{}})"
+    for program, is_saved in ((os.environ["STREAMDIFF_BIN"], False), (str(BINARY), True)):
+        monkeypatch.setenv("STREAMDIFF_BIN", program)
+        subprocess.run([ROOT / "tools/python", "-c", code], check=True)
+        assert (tmp_path / "results").exists() == is_saved
+
+
+@pytest.mark.parametrize("flags", [["--edit"], ["--edit", "Sync"], ["--edit", "CZstd"], ["--whole"], ["--debug", "-x"]])
+def test_a_wrong_flag_or_module_builds_nothing(flags, tmp_path, monkeypatch):
+    monkeypatch.setenv("SWIFTPM_BUILD_DIR", str(tmp_path / "build"))
+    done = subprocess.run([ROOT / "tools/build", *flags], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 64 and ("usage" in done.stderr or "StreamDiffSync" in done.stderr)
+    assert not (tmp_path / "build").exists()
+
+
 def test_a_server_says_once_if_it_is_not_optimized(tmp_path):
     with Server(tmp_path / "data") as server:
         server.stop()
