@@ -1,4 +1,4 @@
-"""tools/bench fire: the laws of the main job on bad days, at full size; tools/test has them small.
+"""tools/bench fire: the laws of the main job on bad days, at full size; tools/test --full has them small.
 
 usage: fire.py [LAW...] [--list] [--again]
 

@@ -2,7 +2,7 @@
 
 The routes of a family must give the same exit code and the same files, and a refusal must change nothing.
 A release after a rollback or to a new channel must also send about as few bytes as a plain one.
-`tools/test` runs a few of the seeds.
+`tools/test --full` runs a few of the seeds.
 """
 
 import argparse

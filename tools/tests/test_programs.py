@@ -37,7 +37,7 @@ ARGUMENTS = {
 ALONE = {"bulk_memory", "yields"}
 # These kill servers or damage logs, so their logs have spare segments as by default.
 PREFILLED = {"broken_disk", "chaos", "check_damage", "exactly_once", "flipped_log", "full_disk", "kill9"}
-QUICK = {"exactly_once", "kill9", "python_client"}
+QUICK = {"bad_inputs", "cut_chunks", "exactly_once", "flipped_log", "python_client"}
 # These start first, so that the other workers do not end up waiting for one.
 LONGEST = ["lost_answers", "group_faults", "stalled_peers", "hostile_peers", "members", "group", "catch_up", "chaos"]
 TIMEOUT = 540

@@ -17,9 +17,10 @@ import pytest
 from hardware import processor
 from selection import programs
 
-# How long a run from a clean clone may take on two cores. Processors without SHA instructions also compile more slowly.
-MINUTES_WITH_SHA = 36
-MINUTES_WITHOUT_SHA = 60
+# How long a plain tools/test may take from a clean clone, on two cores. Processors without SHA instructions also
+# compile more slowly.
+MINUTES_WITH_SHA = 20
+MINUTES_WITHOUT_SHA = 40
 LISTED_FILES = 10
 
 

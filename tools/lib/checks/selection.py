@@ -22,13 +22,14 @@ VARIANTS = {"kill9": ["--tree", "--tree --blobs"]}
 # Arguments that shorten a program. `tools/test --all` also runs it without them.
 FEWER_ROUNDS = {
     "bulk_memory": "--only files",
-    "careful_push": "--every 5",
+    "careful_push": "--every 8",
     "check_damage": "--flips 1",
     "damaged_state": "--births 2",
-    "flipped_state": "--places 6",
+    "flipped_state": "--places 4",
     "replayed_seeds": "--histories 5 --groups 1",
     "setup": "--once",
     "simulated_groups": "--seeds 2",
+    "stalled_peers": "--entries 12000 --clients 6",
 }
 
 

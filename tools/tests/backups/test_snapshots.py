@@ -138,7 +138,6 @@ def test_a_lost_lease_ends_a_pull_and_leaves_its_destination(loss, server, tmp_p
     assert not (tmp_path / "copy").exists()
 
 
-@pytest.mark.quick
 def test_proofs_are_checked_against_the_given_root(server, tmp_path):
     run("push", write_entries(tmp_path / "source", {str(key): "old" for key in range(500)}), server=server)
     site = write_tree(tmp_path / "site", 2, 50_000)

@@ -78,7 +78,6 @@ def slow_machine(work, dest, server):
             yield
 
 
-@pytest.mark.quick
 def test_the_second_machine_starts_one_encoding_for_all_later_ones(tmp_path, server):
     publish(tmp_path, server)
     alone = deploy(tmp_path / "m0", server, "--policy=fixed", "--codec=zstd", "--level=9")

@@ -66,7 +66,6 @@ def live(machine):
     return int((machine.current / "number").read_text())
 
 
-@pytest.mark.quick
 @kinds("deploy", "pull", "repository")
 def test_a_database_holds_a_newer_version_until_the_printed_line_is_published(once):
     once.flags += ["--keep=1", "--delete-anyway", "--exclude=.*"]

@@ -61,7 +61,6 @@ def edit_unseen(path):
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize("files", [4, 500])
 def test_a_rollback_reads_and_writes_no_content(tmp_path, server, files):
     """With 500 files, the next tree is a spare one. The kept trees share a file with one that is pruned."""

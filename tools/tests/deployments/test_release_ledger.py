@@ -43,7 +43,6 @@ def await_event(hook, kind, text):
     wait_until(is_delivered, 60, f"the event {kind}")
 
 
-@pytest.mark.quick
 def test_withdrawn_content_stays_refused_until_somebody_allows_it(fleet, host):
     fleet.publish("good")
     fleet.publish("harmful")

@@ -66,7 +66,6 @@ def test_a_refusal_names_the_files_and_their_bytes(project):
 # Git LFS
 
 
-@pytest.mark.quick
 def test_a_pointer_does_not_replace_a_model(project):
     good = PAGES | {"model.bin": noise(1)}
     project.release(good)

@@ -40,7 +40,6 @@ def paste(project):
 # Secrets
 
 
-@pytest.mark.quick
 def test_one_refusal_has_a_line_for_each_secret(project):
     project.release(PAGES | HARMLESS)
     write_tree(project.source, SECRETS)

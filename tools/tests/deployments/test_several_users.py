@@ -12,7 +12,10 @@ from atomic_pushes import history, pulled
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import BINARY, freeze, run
+
+server = own_keyspace
 
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
 OTHER = "daemon"

@@ -191,6 +191,7 @@ class PowerCuts:
         return [step for step, image, versions in self.cuts if found[image] not in map(self.trees.get, versions)]
 
 
+@pytest.mark.quick
 @pytest.mark.main_rows("ext4-8")
 @pytest.mark.parametrize("files", [8, FILES])
 @pytest.mark.parametrize("disk", FORMATS, indirect=True)

@@ -136,7 +136,6 @@ def test_readdressed_clone_never_calls_the_stored_addresses(stopped, clone):
             assert [addresses(replica) for replica in clone.replicas] == [expected] * 3
 
 
-@pytest.mark.quick
 def test_leftover_flag_does_not_undo_a_later_move(clone):
     for replica in clone.replicas:
         replica.arguments += ("--readdress",)

@@ -4,6 +4,7 @@ import contextlib
 import signal
 
 import grpc
+import pytest
 
 from member_patches import lead
 from peer_network import PeerNetwork
@@ -41,6 +42,7 @@ def group_without_timers(folder, network=None):
         yield group
 
 
+@pytest.mark.quick
 def test_a_killed_leader_is_replaced_whoever_has_dialed(tmp_path):
     with group_without_timers(tmp_path) as group:
         for leader in group.replicas:

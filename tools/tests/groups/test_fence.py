@@ -40,7 +40,6 @@ def refusal_of_read(member):
     return refused.value
 
 
-@pytest.mark.quick
 def test_a_site_that_returns_is_fenced_and_can_take_over_again(group):
     first, second, west = group.replicas
     eventually("put", "shared", "1", server=group)

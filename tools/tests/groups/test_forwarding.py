@@ -34,7 +34,6 @@ def failure(method, request, **options):
     return caught.value.code(), dict(caught.value.trailing_metadata())
 
 
-@pytest.mark.quick
 def test_a_follower_serves_every_method_or_redirects_on_request(members, modules):
     messages = modules[0]
     _, _, stub = members

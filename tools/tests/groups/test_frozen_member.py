@@ -3,6 +3,8 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from background_command import BackgroundCommand
 from proxy_faults import OnConnect
 from streamdiff_tools import freeze, run, run_json
@@ -20,6 +22,7 @@ class Recorder(Fault):
         return True
 
 
+@pytest.mark.quick
 def test_frozen_member_is_reported_and_the_others_are_visited(group):
     run("put", "k", "v", server=group)
     group.agreed()

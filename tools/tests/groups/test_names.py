@@ -49,7 +49,6 @@ def test_group_forms_when_lookups_take_longer_than_the_connect_timeout(named, pu
         assert run("get", "k", server=named).stdout == "v"
 
 
-@pytest.mark.quick
 def test_hanging_name_does_not_block_other_members(named, publish):
     with named:
         named.leader()

@@ -37,7 +37,6 @@ def wait_for_codec(group, codec):
     wait_until(is_used, 30, codec, pause=0.1)
 
 
-@pytest.mark.quick
 def test_tuning_changes_the_bytes_between_members(tmp_path, source):
     network = PeerNetwork()
     with Group(tmp_path, network=network, arguments=("--codec", "zstd")) as group:

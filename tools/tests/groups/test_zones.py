@@ -43,7 +43,6 @@ def test_a_follower_reads_the_latest_write_or_nothing(zoned, modules):
     assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-@pytest.mark.quick
 def test_clients_prefer_their_zone_and_pulls_spread(zoned, tmp_path, monkeypatch):
     leader = zoned.replicas[0]
     copies = (tmp_path / f"copy-{number}.ndjson" for number in itertools.count())

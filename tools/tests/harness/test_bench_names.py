@@ -2,7 +2,11 @@
 
 import re
 
+import pytest
+
 from streamdiff_tools import ROOT
+
+pytestmark = pytest.mark.quick
 
 PERFORMANCE = ROOT / "Sources/Documentation/Performance.md"
 BENCHES = {path.stem for path in ROOT.glob("tools/benches/*.py")}

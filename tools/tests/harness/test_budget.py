@@ -38,10 +38,10 @@ def test_the_ten_files_with_the_highest_sums_are_listed():
     ("features", "total", "expected"),
     [
         ([], 0, []),
-        (["avx2"], 3600, ["60.0 minutes", "is 60 minutes"]),
-        (["avx2"], 3610, ["60.2 minutes", "is 60 minutes", "warning: 10 s over"]),
-        (["sha_ni"], 2170, ["36.2 minutes", "is 36 minutes", "warning: 10 s over"]),
-        (["sha2"], 2160, ["36.0 minutes", "is 36 minutes"]),
+        (["avx2"], 2400, ["40.0 minutes", "is 40 minutes"]),
+        (["avx2"], 2410, ["40.2 minutes", "is 40 minutes", "warning: 10 s over"]),
+        (["sha_ni"], 1210, ["20.2 minutes", "is 20 minutes", "warning: 10 s over"]),
+        (["sha2"], 1200, ["20.0 minutes", "is 20 minutes"]),
     ],
 )
 def test_a_run_over_the_budget_warns_and_succeeds(features, total, expected, monkeypatch, capsys):

@@ -38,7 +38,6 @@ def detach(site):
     run("mirror", "--detach", "app", "--to", site.address)
 
 
-@pytest.mark.quick
 def test_one_process_follows_releases_rollbacks_and_removals(server, west, publish, tmp_path):
     def await_channels(**expected):
         wanted = {channel: f"ship {text}" for channel, text in expected.items()}

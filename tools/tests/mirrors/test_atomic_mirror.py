@@ -67,7 +67,6 @@ def held_round(source, target, work, delta):
             yield running, hold
 
 
-@pytest.mark.quick
 def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target, tmp_path):
     first = push(server, tmp_path, {"a": "1"})["root"]
     assert mirror(server, target)["version"] is None

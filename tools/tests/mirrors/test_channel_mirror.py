@@ -57,7 +57,6 @@ def await_live(machine, destination, name):
     machine.wait_until(lambda: file.exists() and file.read_text() == name, f"release {name}")
 
 
-@pytest.mark.quick
 def test_a_machine_behind_two_mirrors_follows_rollbacks_and_promotions_but_no_canary(server, target, tmp_path):
     publish(server, tmp_path, "good")
     publish(server, tmp_path, "unproven", "canary")

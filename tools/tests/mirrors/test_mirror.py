@@ -102,7 +102,6 @@ def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path
         run("verify", "--group", server=other)
 
 
-@pytest.mark.quick
 def test_resume_sends_the_net_effect(server, target):
     entries = {f"key/{number}": f"value {number}" for number in range(1000)}
     push(server, entries)

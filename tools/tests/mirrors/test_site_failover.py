@@ -31,7 +31,6 @@ def detach(site):
     run("mirror", "--detach", "app", "--to", site.address)
 
 
-@pytest.mark.quick
 def test_a_hotfix_of_the_standby_survives_the_failback(server, west, tmp_path):
     publish(server, tmp_path, "vulnerable")
     mirror(server, west)

@@ -60,7 +60,6 @@ def test_rule_tests_fire_every_alert():
     assert set(alerts) == set(fired)
 
 
-@pytest.mark.quick
 def test_metrics_count_what_clients_did(tmp_path):
     ndjson(tmp_path / "source.ndjson", 500)
     with Server(tmp_path / "data", *HTTP_FLAGS) as server, connect(server) as channel:

@@ -7,7 +7,10 @@ import pytest
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import Link
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
+
+server = own_keyspace
 
 SIZE = 600_000
 

@@ -77,7 +77,6 @@ def dest(origin, tmp_path):
 
 
 @pytest.mark.main_rows("server-excluded", "server-kept", "repository-deleted")
-@pytest.mark.quick
 @pytest.mark.parametrize(
     "flags", [["--delete"], ["--no-delete"], ["--delete", "--exclude", "*.log"]], ids=["deleted", "kept", "excluded"]
 )

@@ -74,7 +74,6 @@ def test_a_renamed_directory_travels_as_patches(forced, tmp_path):
     assert_stored(forced, tree.path, "renamed")
 
 
-@pytest.mark.quick
 def test_changed_values_travel_as_patches(forced, tmp_path):
     chance, file = random.Random(1), tmp_path / "values.ndjson"
     values = [chance.randbytes(400).hex() for _ in range(1000)]

@@ -83,7 +83,6 @@ def keyspace(shared, tmp_path):
 
 
 @pytest.mark.main_rows("unversioned")
-@pytest.mark.quick
 @pytest.mark.parametrize("is_atomic", [True, False], ids=["versioned", "unversioned"])
 def test_clients_with_the_same_selection_share_one_patch(keyspace, tmp_path, is_atomic):
     keyspace.push(checkpoint(0), is_atomic=is_atomic)

@@ -15,8 +15,11 @@ from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
 from published_repository import PublishedRepository
+from shared_server import own_keyspace
 from streamdiff_tools import Server, run
 from tcp_proxy import Proxy
+
+server = own_keyspace
 
 SIZE = 1_500_000
 PATCH = SIZE // 10
@@ -215,7 +218,6 @@ def test_a_repository_push_downloads_no_old_content(tmp_path):
     assert "downloaded old content: the last push came from the same path" in done.stdout
 
 
-@pytest.mark.quick
 def test_a_kept_base_is_private_and_follows_the_source(model, tmp_path, cache):
     source = write_tree(tmp_path / "checkpoint", release(1))
     first = model.push(source, "--keep-base")

@@ -8,7 +8,10 @@ from background_command import held_command
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
+
+server = own_keyspace
 
 SIZE = 1_200_000
 

@@ -17,8 +17,11 @@ from file_trees import is_partial, read_tree
 from local_files import wait_until_cacheable, write_tree
 from mishaps import weights
 from proxy_faults import Hold
+from shared_server import own_keyspace
 from streamdiff_tools import Server, run, run_json
 from tcp_proxy import Proxy
+
+server = own_keyspace
 
 REPLACED = ("appended", "same-size", "saved", "touched", "removed", "twin")
 STABLE = {f"stable/{number}": b"%d" % number for number in range(12)}

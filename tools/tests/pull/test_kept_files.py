@@ -68,7 +68,6 @@ def counts(result):
     return result["entries_deleted"], result["entries_kept"], result["entries_skipped"]
 
 
-@pytest.mark.quick
 @pytest.mark.main_rows("server", "path", "repository")
 @pytest.mark.parametrize("way", ["server", "path", "exclude", "repository", "archive", "no-cache"])
 def test_only_unedited_files_of_earlier_pulls_are_deleted(site, tmp_path, monkeypatch, way):

@@ -14,7 +14,10 @@ from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import write_tree
 from published_repository import PublishedRepository
+from shared_server import own_keyspace
 from streamdiff_tools import ROOT, run
+
+server = own_keyspace
 
 WAIT = ("--wait", "10m", "--json")
 

@@ -8,7 +8,10 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import SOURCE, shim
 from local_files import write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import BINARY, Server, run
+
+server = own_keyspace
 
 # The path below the source and the destination, the flags of both commands, and the name that the pull renames last.
 KINDS = {

@@ -7,7 +7,10 @@ import pytest
 from atomic_pushes import history, pulled, tree
 from background_command import BackgroundCommand
 from local_files import write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run
+
+server = own_keyspace
 
 
 def following(work, source, server, *flags):

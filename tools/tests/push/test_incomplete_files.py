@@ -32,7 +32,6 @@ def held(server, *arguments):
     return paths
 
 
-@pytest.mark.quick
 def test_the_rest_of_a_push_completes_without_an_open_file(source, server, tmp_path):
     run("push", source, "--keep-base", server=server)
     with open(source / "dump.sql", "wb", buffering=0) as dump:

@@ -5,8 +5,6 @@ import json
 import os
 import random
 
-import pytest
-
 from background_command import held_command
 from file_trees import read_tree
 from local_files import write_tree
@@ -24,7 +22,6 @@ LINES = b"".join(line + b"\n" for line in RECORDS.values())
 server = own_keyspace
 
 
-@pytest.mark.quick
 def test_records_return_byte_for_byte(server, tmp_path):
     source, dest = tmp_path / "in", tmp_path / "out"
     source.write_bytes(b"\xef\xbb\xbf" + b"\r\n\r\n".join(reversed(RECORDS.values())))

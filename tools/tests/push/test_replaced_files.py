@@ -95,7 +95,6 @@ def anywhere(request):
 
 
 @pytest.mark.main_rows("place")
-@pytest.mark.quick
 def test_the_next_checkpoint_reaches_deployments_but_no_plain_copy(anywhere, tmp_path):
     anywhere.push(checkpoint(500), "--atomic")
     anywhere.run("pull", tmp_path / "plain")

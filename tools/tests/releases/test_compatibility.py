@@ -175,7 +175,6 @@ def test_released_push_is_accepted(tmp_path):
     former_release.old_client(FIXTURES / FORMER_COMMIT, tmp_path)
 
 
-@pytest.mark.quick
 @pytest.mark.main_rows("0.1.0", FORMER_COMMIT)
 @pytest.mark.parametrize("release", releases_with(former_release.EXPECTED))
 def test_released_server_opens_and_accepts_writes(release, tmp_path):

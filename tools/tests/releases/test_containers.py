@@ -96,6 +96,7 @@ class Engine(contextlib.ExitStack):
         return subprocess.run(self.command(SIDECAR["startupProbe"]["exec"]["command"])).returncode == 0
 
 
+@pytest.mark.quick
 def test_a_server_from_compose_feeds_a_sidecar(tmp_path, monkeypatch):
     with Engine(tmp_path) as engine:
         name, value = instruction("ENV").split("=")
@@ -133,6 +134,7 @@ def test_the_sidecars_nginx_redirects_without_its_own_port_and_scheme(tmp_path):
     assert (response.status, response.headers["Location"]) == (301, "/pages/")
 
 
+@pytest.mark.quick
 def test_the_examples_name_this_release():
     version = run("--version").stdout.split()[-1]
     for path in [*PACKAGING.glob("*.yaml"), MANUAL / "Install.md"]:

@@ -159,7 +159,6 @@ def test_the_shared_swift_runtime_survives_a_backlog_without_proc(tmp_path):
     assert observe("chroot", tmp_path, "/bin/streamdiff")["tasks"] == ["done"]
 
 
-@pytest.mark.quick
 def test_a_server_upgrades_to_the_bundle_that_a_link_names(real_prefix, tmp_path):
     second, current = tmp_path / "second", tmp_path / "current"
     shutil.copytree(real_prefix, second, copy_function=os.link)

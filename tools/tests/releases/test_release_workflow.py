@@ -12,6 +12,8 @@ from debian_archive import SNAPSHOT
 from local_files import write_tree
 from streamdiff_tools import ROOT
 
+pytestmark = pytest.mark.quick
+
 JOB = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]["build"]
 FLOOR = "Sources/StreamDiffCore/Group/Members/ReleaseFloor.swift"
 CROSS_BUILD = {".build-arm64", "cache/streamdiff/arm64-toolchain"}

@@ -4,6 +4,8 @@ import pytest
 
 from removals import announced, unannounced
 
+pytestmark = pytest.mark.quick
+
 LISTS = {
     "commands.txt": """
         streamdiff serve

@@ -88,7 +88,6 @@ def test_at_reads_a_removed_version_during_its_grace_period(repo, tmp_path):
     assert "pruned" in run("pull", tmp_path / "copy", "--repo", repo, "--at=v1", codes=(1,)).stderr
 
 
-@pytest.mark.quick
 def test_a_repack_removes_a_deleted_secret_from_layers_and_patches(repo, tmp_path):
     noise = random.Random(1).randbytes
     # Random bytes are stored as they are, so a search finds them.

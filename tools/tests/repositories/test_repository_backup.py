@@ -55,7 +55,6 @@ def wait_for_put(follower, server, value):
     follower.wait_until(lambda: any(line.get("index", 0) >= index for line in follower.lines()), f"a backup of {value}")
 
 
-@pytest.mark.quick
 def test_every_kind_of_keyspace_is_restored_with_its_root(server, repo, tmp_path):
     site = write_tree(tmp_path / "site", 8, 50_000)
     run("push", site, "--keyspace", "site", server=server)

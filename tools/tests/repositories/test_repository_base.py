@@ -39,7 +39,6 @@ def check_patch(repo, dest, files):
     assert result["bytes_received"] < SIZE // 10
 
 
-@pytest.mark.quick
 def test_neither_patches_nor_merges_download_content(repo, tmp_path):
     trees = [write_tree(tmp_path / f"release-{number}", release(number)) for number in range(5)]
     push(repo, trees[0])

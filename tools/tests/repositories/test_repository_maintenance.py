@@ -146,7 +146,6 @@ def test_verify_names_each_damage_and_its_versions_despite_the_cache(site):
     assert "(damaged)" in run("repo", "log", site.url, codes=(3,)).stdout
 
 
-@pytest.mark.quick
 def test_prune_keeps_the_newest_version_and_foreign_files(site):
     foreign = {"README": b"mine", "objects/notes.txt": b"mine", "tmp/notes.txt": b"mine"}
     for name, content in foreign.items():

@@ -118,6 +118,7 @@ def test_a_download_continues_after_a_short_range(fleet, edge):
     assert len(shortened) > 10 and (fleet.work / "web/current/program").read_bytes() == PROGRAM
 
 
+@pytest.mark.quick
 def test_a_damaged_block_is_fetched_again_past_the_cache(fleet, edge, origin):
     damaged = []
 

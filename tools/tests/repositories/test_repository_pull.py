@@ -29,7 +29,6 @@ def dest(tmp_path):
     return tmp_path / "dest"
 
 
-@pytest.mark.quick
 def test_an_update_takes_a_patch_and_an_unchanged_copy_no_index(repo, dest):
     first = repo.push(release(1))
     result = repo.pull(dest)

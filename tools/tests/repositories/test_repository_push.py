@@ -35,7 +35,6 @@ def published(repo, *flags):
     return read_tree(repo.parent / "copy")
 
 
-@pytest.mark.quick
 def test_each_kind_of_source_is_published_beside_the_others(repo, site, server, tmp_path):
     lines = write_entries(tmp_path / "lines", {"k": "v"})
     for name, *source in [("lines", lines), ("archive", site, "--archive"), ("file", site / "a", "--file")]:
@@ -135,9 +134,7 @@ def test_follow_publishes_each_change(repo, site, tmp_path):
     assert published(repo) == read_tree(site)
 
 
-@pytest.mark.parametrize(
-    "flags", [["--force"], ["--server", "127.0.0.1:1"], ["--level", "3"]], ids=lambda f: f[0]
-)
+@pytest.mark.parametrize("flags", [["--force"], ["--server", "127.0.0.1:1"], ["--level", "3"]], ids=lambda f: f[0])
 def test_flags_for_a_server_are_refused(flags, tmp_path):
     assert flags[0] in run("push", tmp_path, "--repo", tmp_path / "repo", *flags, codes=(64,)).stderr
 

@@ -69,7 +69,6 @@ def manifests(s3):
     return sorted(found, key=lambda name: int(name.split("/")[1].split("-")[0]))
 
 
-@pytest.mark.quick
 def test_a_page_is_no_stored_object(repo, s3_proxy):
     for part, reply, code in [("/objects/", web_page(), 1), ("/objects/", Reply(200), 1), ("/head", web_page(), 4)]:
         s3_proxy.arm(on("PUT", part, reply))

@@ -57,7 +57,6 @@ def hold_packs(proxy, after):
     return release
 
 
-@pytest.mark.quick
 def test_a_killed_push_resumes_although_a_file_has_changed(s3, s3_proxy, tmp_path):
     run("repo", "keygen", tmp_path / "key", "--encryption")
     key = ("--encrypt-key", tmp_path / "key")

@@ -29,7 +29,6 @@ def fleet(tmp_path, releases):
         yield made
 
 
-@pytest.mark.quick
 def test_a_version_goes_from_the_canaries_to_stable_and_back(fleet):
     write_tree(fleet.build, {".git/config": b"secret"})
     first = fleet.publish("one")

@@ -26,7 +26,6 @@ def reads_metrics(port, setup):
     )
 
 
-@pytest.mark.quick
 def test_a_removed_key_is_barred_until_its_host_is_added_again(tmp_path):
     with TwoSites(tmp_path) as sites:
         (first,) = sites.east

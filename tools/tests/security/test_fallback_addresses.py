@@ -81,7 +81,6 @@ class Machine(BackgroundCommand):
         self.wait_until(lambda: saved(self.state) == {each.address for each in servers}, "the saved addresses")
 
 
-@pytest.mark.quick
 def test_a_machine_follows_the_other_members_and_returns_to_a_restore(first, tmp_path):
     token = first.invite("site")["token"]
     publish(first, "one")

@@ -171,7 +171,6 @@ def test_every_served_method_has_its_roles(secured, authority):
     assert found == ALLOWED
 
 
-@pytest.mark.quick
 def test_a_sync_is_authorized_by_its_hello(secured, authority):
     leader = secured.leader()
     sender, receiver, compares, repairs = field(1, 1), field(1, 2), field(13, 1), field(18, 1)

@@ -5,6 +5,8 @@ import socket
 import subprocess
 import time
 
+import pytest
+
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from local_files import write_tree
@@ -35,6 +37,7 @@ def test_certificates_begin_in_1970_and_record_their_time_of_issue(tmp_path):
     assert validity(setup / "node.crt") == [START, "2039-12-30 00:00:00Z"]
 
 
+@pytest.mark.quick
 def test_a_machine_with_a_flat_battery_deploys_after_a_renewal(tmp_path):
     server = InitializedServer(tmp_path)
     token = server.invite("site", "--valid-for=2d")["token"]

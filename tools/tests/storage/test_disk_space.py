@@ -139,6 +139,7 @@ def test_a_group_accepts_deletions_until_its_logs_have_no_space(small_disk, tmp_
         run("delete", "other", server=group, codes=(5,))
 
 
+@pytest.mark.quick
 def test_a_completely_full_disk_refuses_compact_and_recovers_without_a_restart(small_disk, tmp_path):
     with Server(small_disk(64) / "data") as server:
         run("put", "key", "value", server=server)

@@ -70,6 +70,7 @@ def test_a_push_while_a_pack_is_missing_keeps_the_old_version(server, tmp_path):
     run("check", "--data-dir", server.data_dir)  # reads the snapshot too
 
 
+@pytest.mark.quick
 @pytest.mark.main_rows("missing-packs", "EIO-blobs")
 @pytest.mark.parametrize(("fault", "pieces_in"), [("missing", "packs"), ("EIO", "packs"), ("EIO", "blobs")])
 def test_a_push_that_has_to_read_an_absent_piece_is_refused(fault, pieces_in, copying_server, tmp_path):

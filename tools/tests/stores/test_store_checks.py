@@ -9,8 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from migration_load import keyspace_entries
+from shared_server import own_keyspace
 from stores import KINDS, Etcd, Redis
 from streamdiff_tools import BINARY, run, run_json, wait_until
+
+server = own_keyspace
 
 MIB = 1 << 20
 OTHERS = {b"other/%d" % number: b"stays" for number in range(100)}

@@ -8,8 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from certificates import Authority
+from shared_server import own_keyspace
 from stores import KINDS, Etcd, Redis, RedisCluster
 from streamdiff_tools import free_port, run, run_json
+
+server = own_keyspace
 
 MIB = 1 << 20
 PASSWORD = "hunter2 = #sésame"

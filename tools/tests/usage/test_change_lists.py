@@ -65,7 +65,6 @@ def test_a_refused_transfer_lists_nothing_and_its_dry_run_everything(tmp_path, s
     assert listed(run("pull", other, "--delete", "--verbose", server=server, codes=(5,))) == []
 
 
-@pytest.mark.quick
 def test_lines_are_listed_by_their_keys(tmp_path, server):
     def push(entries, *flags):
         lines = "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items())

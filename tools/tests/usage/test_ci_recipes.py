@@ -75,6 +75,7 @@ def gitlab_jobs(project):
     )
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("jobs", [github_jobs, gitlab_jobs])
 def test_a_later_job_sends_a_patch_and_only_the_owner_may_write_the_site(jobs, project):
     release, preview = jobs(project)
@@ -203,6 +204,7 @@ def test_a_workflow_with_the_secrets_of_pull_request_target_sees_only_the_number
     assert used == {"github.event.number", "vars.PACKAGE_URL", "secrets.PREVIEW_TOKEN"}
 
 
+@pytest.mark.quick
 def test_the_workflows_state_their_permissions_and_use_current_actions():
     for workflow in [*workflows().values(), *(yaml.safe_load(path.read_text()) for path in OWN_WORKFLOWS)]:
         assert set(workflow["permissions"].values()) <= {"read"}, workflow["name"]
@@ -210,6 +212,7 @@ def test_the_workflows_state_their_permissions_and_use_current_actions():
         assert used <= ACTIONS, workflow["name"]
 
 
+@pytest.mark.quick
 def test_the_workflows_pass_actionlint_and_use_the_tested_swift(tmp_path):
     assert len(OWN_WORKFLOWS) == 2
     assert all(f"swift:{(ROOT / '.swift-version').read_text().strip()}-" in path.read_text() for path in OWN_WORKFLOWS)

@@ -123,6 +123,7 @@ def reading(page: str, *names: str) -> Iterator[Reader]:
         assert reader.followed == len(reader.blocks(reader.page))
 
 
+@pytest.mark.quick
 def test_a_server_grows_into_a_group_that_outlives_its_members() -> None:
     with reading("Groups.md", "laptop", "a", "b", "c", "d") as reader:
         reader.start_server("a", "site")
@@ -139,6 +140,7 @@ def test_a_server_grows_into_a_group_that_outlives_its_members() -> None:
         assert reader.type("laptop", "streamdiff get index.html --in site") == "Summer prices\n"
 
 
+@pytest.mark.quick
 def test_a_machine_follows_a_failover_a_failback_and_an_undone_failover() -> None:
     with reading("Regions.md", "laptop", "east-1", "east-2", "east-3", "west", "web-1") as reader:
         reader.start_server("east-1", "shop")

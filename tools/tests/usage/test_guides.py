@@ -21,6 +21,8 @@ from manual_pages import MANUAL
 from page_examples import Step, matches, steps_of
 from streamdiff_tools import BINARY, ROOT
 
+pytestmark = pytest.mark.quick
+
 PAGES = {path.name: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 # The manual's index has the same file name as the project's README.
 PAGES |= {"index": PAGES["README.md"], "README.md": (ROOT / "README.md").read_text()}
@@ -68,9 +70,7 @@ def run_steps(steps, work):
     return printed
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.quick] if name == "ReleaseSafely.md" else []) for name in GUIDES]
-)
+@pytest.mark.parametrize("name", GUIDES)
 def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
     steps = [step for step in steps_of(PAGES[name]) if step.runs_with_page]
     assert any(step.shown for step in steps), "the page has no commands with output"

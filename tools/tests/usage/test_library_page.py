@@ -4,6 +4,8 @@ import pytest
 
 from streamdiff_tools import ROOT
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("example", ["Embedded", "ClientOnly", "Release"])
 def test_manual_shows_the_example(example):

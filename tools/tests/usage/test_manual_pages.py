@@ -10,6 +10,8 @@ from local_files import write_tree
 from manual_pages import DESIGN, MANUAL, manual_pages
 from streamdiff_tools import ROOT
 
+pytestmark = pytest.mark.quick
+
 # Where help texts, errors, comments and packaged files may name a page or quote a heading.
 QUOTING = ["Sources/**/*.swift", "Protos/**/*.proto", "tools/packaging/**/*", "tools/monitoring/*", "tools/package"]
 QUOTING += ["tools/lib/packaging/*.py"]

@@ -6,6 +6,8 @@ from manual_pages import manual_pages
 from mentioned_commands import faulty_commands
 from streamdiff_tools import ROOT
 
+pytestmark = pytest.mark.quick
+
 
 def test_every_mentioned_command_parses():
     pages = {path: content.decode() for path, content in manual_pages().items() if path.suffix == ".md"}

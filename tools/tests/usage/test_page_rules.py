@@ -17,6 +17,8 @@ from streamdiff_tools import ROOT
 from swift_calls import STRING
 from versions import FORMER_RELEASE
 
+pytestmark = pytest.mark.quick
+
 PAGES = {str(path.relative_to(MANUAL)): path.read_text() for path in sorted(MANUAL.rglob("*.md"))}
 README = (ROOT / "README.md").read_text()
 # The index leads to the design pages, and is no guide.

@@ -208,7 +208,6 @@ def test_an_acl_narrows_the_mode(source, server):
     assert_same_root(source, server)
 
 
-@pytest.mark.quick
 def test_updates_delete_paths_and_change_types(source, server):
     def make_directory(path):
         path.mkdir()

@@ -40,7 +40,6 @@ def publication(result):
     return result["version"], result["new_version"]
 
 
-@pytest.mark.quick
 def test_the_keyspace_remembers_atomic_and_keeps_its_content_as_v1(server, tmp_path):
     source = write_entries(tmp_path / "lines", {"a": "1", "b": "1"})
     first = push(server, source)
