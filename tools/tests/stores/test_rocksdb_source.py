@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -252,13 +253,13 @@ def split_wal(writer):
     return first
 
 
-# name: owner's options, damaged file, damage, exit code, part of the message
+# name: owner's options, damaged file, damage, exit code, pattern in the message, in RocksDB 7's or 9's words
 FAULTS = {
-    "missing table": ("", "*.sst", os.remove, 3, "is missing"),
-    "short table": ("", "*.sst", lambda path: os.truncate(path, 100), 3, "too short"),
+    "missing table": ("", "*.sst", os.remove, 3, r"is missing|\.sst: No such file"),
+    "short table": ("", "*.sst", lambda path: os.truncate(path, 100), 3, "too short|size mismatch"),
     "corrupt block": ("", "*.sst", lambda path: overwrite(path, 10, b"xxxx"), 3, "checksum mismatch"),
     "corrupt footer": ("", "*.sst", lambda path: overwrite(path, -8, b"xxxx"), 3, "magic number"),
-    "newer format": ("", "*.sst", lambda path: overwrite(path, -12, b"\6"), 5, "format_version=5"),
+    "newer format": ("", "*.sst", lambda path: overwrite(path, -12, b"\x63"), 5, "format_version=5"),
     "missing blob file": ("enable_blob_files=true", "*.blob", os.remove, 3, "is missing"),
     "corrupt record": ("", "*.log", lambda path: overwrite(path, 5000, b"xxxx"), 3, "checksum mismatch"),
     "zeroed block": ("", "*.log", lambda path: overwrite(path, 0, bytes(65536)), 3, "restore"),
@@ -270,7 +271,7 @@ FAULTS = {
 def assert_refused(writer, server, code, *parts):
     for command in (["push"], ["push", "--follow"], ["verify"]):
         message = run(*command, writer.source, server=server, codes=(code,)).stderr
-        assert all(part in message for part in parts), message
+        assert all(re.search(part, message) for part in parts), message
     assert scan(server) == writer.content
 
 
