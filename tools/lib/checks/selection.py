@@ -29,7 +29,6 @@ FEWER_ROUNDS = {
     "replayed_seeds": "--histories 5 --groups 1",
     "setup": "--once",
     "simulated_groups": "--seeds 2",
-    "stalled_peers": "--entries 12000 --clients 6",
 }
 
 

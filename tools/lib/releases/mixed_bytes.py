@@ -25,7 +25,7 @@ from mirrors import mirror_command
 from peer_network import PeerNetwork
 from replica_group import Group
 from repository_fleet import RepositoryFleet
-from streamdiff_tools import BINARY, Server, keyspace, require, require_data, run
+from streamdiff_tools import Server, keyspace, require, require_data, run
 from tcp_proxy import Proxy
 
 SIZE = 300_000
@@ -94,7 +94,6 @@ def _require_files(dest: Path, files: dict[str, bytes]) -> None:
 
 def transfer_costs(work: Path, client: Path, serving: Path) -> Costs:
     costs = {}
-    undoing = ["--delete"] if client == BINARY else []
     with Server(work / "data", *STEADY, binary=serving) as server:
         for name, (number, step) in itertools.product(CONTENTS, enumerate(("first", "update"))):
             files, own = _release(name, number), work / name
@@ -104,7 +103,7 @@ def transfer_costs(work: Path, client: Path, serving: Path) -> Costs:
                 "publish": ("publish", source, name, "--no-wait"),
                 "deploy": ("deploy", name, own / "deployed", "--once"),
                 "pull --path": ("pull", own / "partial", "--keyspace", name, "--path=part"),
-                "pull over an edit": ("pull", tree(own / "edited", _edited(name)), "--keyspace", name, *undoing),
+                "pull over an edit": ("pull", tree(own / "edited", _edited(name)), "--keyspace", name, "--delete"),
                 "plain push": ("push", source, plain, *STEADY),
                 "plain pull": ("pull", own / "pulled", plain),
             }

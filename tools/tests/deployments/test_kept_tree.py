@@ -217,7 +217,8 @@ def test_a_rollback_changes_the_second_that_http_caches_compare(once):
     """A time just ahead of the clock stands for a release within the rollback's second."""
     once.flags += ["--keep=2"]
     first, second = deploy_all(quiet(once), release(1), release(2))
-    served = int((second / "number").stat().st_mtime) + 10
+    # The product follows a time that is at most 10 s ahead, and the file's own may already be ahead.
+    served = int(time.time()) + 10
     os.utime(second / "number", (served, served))
     move(once, 1)
     assert once.current.resolve() == first and int((first / "number").stat().st_mtime) > served

@@ -134,6 +134,11 @@ def law():
                 bit = 1 << numbers.randrange(8)
                 where = f"seed {options.seed}, {path.relative_to(data)} at {offset} of {path.stat().st_size}, bit {bit}"
                 flip(path, offset, bit)
+                if path.name == "format" and path.read_bytes() == b"streamdiff data 10\n":
+                    # One bit lies between 12 and this valid format, which a start raises again.
+                    prove_meaningless(work, data, source, root, where)
+                    flip(path, offset, bit)
+                    continue
                 if path.name == "format":
                     # What it names may be a newer format, which is refused and not called damage.
                     said = run("check", "--data-dir", data, codes=(3, 5))
