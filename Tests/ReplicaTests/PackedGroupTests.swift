@@ -27,10 +27,10 @@ struct PackedGroupTests {
     #expect(seeds.isEmpty || expected.allSatisfy { counts[$0] != nil }, "\(counts)")
   }
 
-  /// About one seed in a hundred has such a halt. If a change of the simulation moves it, find another seed.
+  /// Fewer than one seed in a hundred has such a halt. If a change of the simulation moves it, find another seed.
   @Test("a group recovers after a damaged pack has halted a member")
   func halt() throws {
-    var group = try VirtualGroup(replicas: 3, usesPacks: true, seed: Seed(68))
+    var group = try VirtualGroup(replicas: 3, usesPacks: true, seed: Seed(330))
     try group.run(for: .seconds(30))
     #expect(group.packCounts[.halt] != nil, "\(group.packCounts)")
   }

@@ -76,6 +76,9 @@ def check_failover(work: Path, in_east: Path, in_west: Path) -> None:
         _restart(east, in_east)
         _restart(west, in_west)
         sites.await_agreement()
+        # The operator's token names only the east, so its client has to learn the west's address first.
+        sites.operate("put", "flag", "on")
+        wait_until(lambda: sites.operate("verify", "--group", code=None).returncode == 0, 90, "equal roots")
         east.kill()
         west.force()
         wait_until(lambda: not key_reads(west, east.setup), 60, "the bar")

@@ -11,6 +11,7 @@ from streamdiff_tools import Server, run
 
 ARCHIVE = "hold.tar.xz"
 UPLOAD = b"the only copy"
+LIFT = {".streamdiffholds": b"leave /orders.db\n"}
 
 
 def publish(work, server, number, **extra):
@@ -46,9 +47,9 @@ def hold_and_files_set_aside(work):
     orders = (work / "dest/current/orders.db").read_bytes()
     with Server(work / "data") as server:
         assert "database orders.db" in deploy(work, server, code=5) and live(work) == 2
-        publish(work, server, 4, **{".streamdiffholds": b"leave /orders.db\n"})
+        publish(work, server, 4, **LIFT)
         deploy(work, server)
-    assert read_tree(work / "dest/current") == release(4)
+    assert read_tree(work / "dest/current") == release(4) | LIFT
     assert set(read_tree(work / "dest/set-aside").values()) == {UPLOAD, orders}
 
 

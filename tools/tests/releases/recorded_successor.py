@@ -46,7 +46,7 @@ def fence_and_bar(work):
     operator = token(work, "operator")
     with hosts(work) as (east, west, _):
         east.start()
-        read = ("get", "site", operator, "--server", east.address, "--timeout=1s")
+        read = ("get", "site", operator, "--server", east.address)
         assert "superseded" in command(*read, code=4, XDG_STATE_HOME=work / "newcomer").stderr
         assert east.stop() == 0
 
