@@ -16,11 +16,8 @@ from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
 from published_repository import PublishedRepository
-from shared_server import own_keyspace
 from streamdiff_tools import BINARY, run
 from tcp_proxy import Proxy
-
-server = own_keyspace
 
 OLD = {"weights": random.Random(1).randbytes(2_000_000)}
 # Random bytes replace a tenth of the file, in many places.

@@ -12,12 +12,9 @@ import pytest
 from background_command import BackgroundCommand
 from idle_processes import wait_until_idle
 from proxy_faults import Hold
-from shared_server import own_keyspace
 from streamdiff_tools import freeze, run, run_json
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked
-
-server = own_keyspace
 
 MIB = 1 << 20
 LARGE_BYTES = 28 * MIB
