@@ -67,7 +67,7 @@ private enum BoundedReplies {
     return reader.pointee.fn.pointee
   }()
 
-  /// Never freed.
+  /// Any thread may use it, because nothing writes to the table after its initialization. It is never freed.
   nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions> = {
     let functions = UnsafeMutablePointer<redisReplyObjectFunctions>.allocate(capacity: 1)
     functions.initialize(to: standard)
