@@ -28,6 +28,18 @@ import Testing
     #expect(try await fixture.withdrawn(among: roots) == [4])
   }
 
+  @Test("A tag refuses withdrawn content, even after its removal", arguments: [false, true])
+  func refusal(isRemoved: Bool) async throws {
+    let fixture = try await MaintainedRepository.withFourVersions()
+    try await fixture.move(to: [1, 2, 1])
+    let tags = RepositoryTags(of: fixture.open()) { _ in }
+    if isRemoved { _ = try await tags.untag(.stable) { _ in } }
+    let request = try RepositoryHead.Tagging(.stable, moves: !isRemoved)
+    let error = await #expect(throws: RepositoryError.self) { _ = try await tags.tag(.number(2), request) }
+    #expect(error?.code == .refused)
+    #expect(try await tags.tag(.number(2), request, allowing: [.withdrawn]).hasChanged)
+  }
+
   @Test("The ledger agrees with the head, wherever a writer is killed", arguments: [false, true])
   func kills(hasEffect: Bool) async throws {
     let start = try await MaintainedRepository.withFourVersions()
@@ -169,7 +181,8 @@ extension MaintainedRepository {
   {
     for version in versions {
       let tags = RepositoryTags(of: open(client)) { _ in }
-      _ = try await tags.tag(.number(version), RepositoryHead.Tagging(tag, moves: true))
+      _ = try await tags.tag(
+        .number(version), RepositoryHead.Tagging(tag, moves: true), allowing: [.withdrawn])
     }
   }
 

@@ -52,10 +52,10 @@ extension Catalog {
     return fetched.current
   }
 
-  /// Fails if a push would move a tag to content that was withdrawn from it.
-  func refuseWithdrawn(_ root: Digest, for request: PublishRequest?) async throws {
-    let refusal = try await request?.refusal(ofMoveTo: root) { try await fetchedLedger().current.releases }
-    if let refusal { throw ClientFailure(.refused, refusal) }
+  /// The rollback that has taken this content off a tag. The tag need not exist any more.
+  func withdrawal(of root: Digest, from tag: VersionTag) async throws -> ReleaseLedger.Withdrawal? {
+    let move: VersionLog.Move? = try await fetchedLedger().current.releases.withdrawal(of: root, from: tag)
+    return move.map { ReleaseLedger.Withdrawal(of: root, from: tag, by: $0) }
   }
 
   /// Makes a request only once for each head.

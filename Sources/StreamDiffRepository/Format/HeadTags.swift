@@ -45,7 +45,9 @@ extension RepositoryHead {
     }
     guard current != number else { return tags }
     if let current, !request.moves {
-      throw RepositoryError(.refused, "tag \(name) already names v\(current): choose another, or add --move")
+      throw RepositoryError(
+        .refused,
+        "tag \(name) already names v\(current): choose another, or run `streamdiff repo tag` with --move")
     }
     guard current != nil || tags.count < RepositoryLimits.tags else {
       throw RepositoryError(

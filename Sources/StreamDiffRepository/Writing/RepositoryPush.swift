@@ -84,6 +84,12 @@ package final class RepositoryPush: PushClient {
     return try await pool.run { try content.fileSizes(of: paths) }
   }
 
+  package func withdrawal(of root: Digest, from tag: VersionTag, in keyspace: KeyspaceName) async throws
+    -> ReleaseLedger.Withdrawal?
+  {
+    try await latest().catalog.withdrawal(of: root, from: tag)
+  }
+
   /// A writer waits for a large upload within `push`.
   package func awaitTurn(_ options: SenderOptions) -> Bool { true }
 
@@ -92,7 +98,6 @@ package final class RepositoryPush: PushClient {
     let latest = try await latest()
     let previous = latest.manifest?[options.keyspace]
     do {
-      try await latest.catalog.refuseWithdrawn(run.sourceRoot, for: options.publish)
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != run.sourceRoot)
     } catch {
       return ClientFailure(error)
@@ -165,7 +170,6 @@ package final class RepositoryPush: PushClient {
     let kind = options.kind ?? .plain
     if let previous { try await checkKind(of: source, kind, against: previous) }
     if let refusal = Self.refusal(of: options, after: previous) { throw refusal }
-    try await latest.catalog.refuseWithdrawn(source.tree.root, for: options.publish)
     if Self.isExact(source, options) {
       // Fails before the upload if the tag is taken.
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != source.tree.root)
@@ -235,9 +239,9 @@ package final class RepositoryPush: PushClient {
     throws(RepositoryError) -> [RepositoryHead.Tag]
   {
     let head: RepositoryHead = latest.catalog.head
-    guard let request = options.publish, let name = request.tag else { return head.tags }
+    guard let name = options.publish?.tag else { return head.tags }
     let number: UInt64 = addsVersion ? head.nextVersion : head.versions.last?.number ?? head.nextVersion
-    return try head.tags(after: RepositoryHead.Tagging(name, moves: request.movesTag), naming: number)
+    return try head.tags(after: RepositoryHead.Tagging(name, moves: false), naming: number)
   }
 
   private func update(

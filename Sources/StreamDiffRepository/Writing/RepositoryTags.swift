@@ -8,10 +8,11 @@ package struct RepositoryTags: Sendable {
     writer = VersionWriter(repository, warn: warn)
   }
 
+  /// - Parameter allowed: without `.withdrawn`, content that was rolled back from the tag throws `.refused`.
   /// - Returns: the tag afterwards, and whether it has changed.
-  package func tag(_ selector: RepositoryHead.Selector, _ request: RepositoryHead.Tagging) async throws
-    -> (tag: RepositoryHead.Tag, hasChanged: Bool)
-  {
+  package func tag(
+    _ selector: RepositoryHead.Selector, _ request: RepositoryHead.Tagging, allowing allowed: Set<Danger> = []
+  ) async throws -> (tag: RepositoryHead.Tag, hasChanged: Bool) {
     try await writer.retryingLostSwaps {
       let catalog: Catalog = try await writer.read { _, _ in nil }.catalog
       let version: RepositoryHead.Version = try catalog.head.version(selector)
@@ -19,7 +20,13 @@ package struct RepositoryTags: Sendable {
         throw RepositoryError(.notFound, "v\(version.number) has been pruned, so it cannot get a tag")
       }
       // Readers must not be sent to a version that they cannot open.
-      _ = try await catalog.manifest(of: version)
+      let manifest: RepositoryManifest = try await catalog.manifest(of: version)
+      if !allowed.contains(.withdrawn), catalog.head.tag(named: request.name)?.version != version.number,
+        let root = manifest.releasedRoot,
+        let withdrawal = try await catalog.withdrawal(of: root, from: request.name)
+      {
+        throw RepositoryError(.refused, withdrawal.refusal(ofMoveTo: version.number))
+      }
       let tags: [RepositoryHead.Tag] = try catalog.head.tags(after: request, naming: version.number)
       try await writer.replaceTags(tags, in: catalog)
       guard let tag = tags.first(where: { $0.name == request.name }) else {

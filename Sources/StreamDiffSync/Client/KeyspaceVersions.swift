@@ -11,6 +11,8 @@ public struct KeyspaceVersions: Sendable {
   /// releases the keyspace of a killed push.
   private static let writerWait = Duration.seconds(5)
   private static let writerPollInterval = Duration.milliseconds(250)
+  /// Each repetition follows a move by another client.
+  private static let moveAttempts: Int = 64
 
   let client: StreamDiffClient
   public let keyspace: KeyspaceName
@@ -81,24 +83,35 @@ public struct KeyspaceVersions: Sendable {
   }
 
   /// Names a version, which then stays until the tag is removed.
+  /// - Parameter allowed: without `.withdrawn`, content that was rolled back from an earlier tag of this name throws `.refused`.
   /// - Returns: the tagged version.
   @discardableResult
-  public func tag(_ version: String, as name: String) async throws(ClientFailure) -> VersionLog.Version {
+  public func tag(_ version: String, as name: String, allowing allowed: Set<Danger> = [])
+    async throws(ClientFailure) -> VersionLog.Version
+  {
     var request = VersionRequest(keyspace: keyspace.description)
-    request.version = try await serverName(of: version)
+    if let tag = VersionTag(name), !allowed.contains(.withdrawn) {
+      request.version = try await admit(version, to: position(of: tag)).name
+    } else {
+      request.version = try await serverName(of: version)
+    }
     request.tag = name
     return try await change("Tag", request).subject()
   }
 
   /// Points a tag at a version in one step, and creates it if necessary. The move is applied once, however often the
   /// connection breaks.
-  /// - Parameter ifVersion: what the tag must name, such as `v11`, or `none`; otherwise the move throws `.refused`.
+  /// - Parameters:
+  ///   - ifVersion: what the tag must name, such as `v11`, or `none`; otherwise the move throws `.refused`.
+  ///   - allowed: without `.withdrawn`, content that was rolled back from the tag throws `.refused`.
   /// - Returns: the number of the version.
   @discardableResult
-  public func move(_ tag: String, to version: String, ifVersion: String? = nil, message: String = "")
-    async throws(ClientFailure) -> UInt64
-  {
-    try await move(tag, to: version, if: Self.condition(ifVersion), message: message).number
+  public func move(
+    _ tag: String, to version: String, ifVersion: String? = nil, message: String = "",
+    allowing allowed: Set<Danger> = []
+  ) async throws(ClientFailure) -> UInt64 {
+    try await move(tag, to: version, if: Self.condition(ifVersion), message: message, allowing: allowed)
+      .number
   }
 
   /// Moves a tag back to the version that it named before its last move. A second rollback in a row throws `.refused`.
@@ -107,7 +120,7 @@ public struct KeyspaceVersions: Sendable {
   public func rollback(_ tag: String, ifVersion: String? = nil, message: String = "")
     async throws(ClientFailure) -> UInt64
   {
-    try await move(tag, to: nil, if: Self.condition(ifVersion), message: message).number
+    try await move(makeRequest(toMove: tag, if: Self.condition(ifVersion), message: message)).number
   }
 
   private static func condition(_ text: String?) throws(ClientFailure) -> TagChange.Condition {
@@ -116,14 +129,54 @@ public struct KeyspaceVersions: Sendable {
     throw ClientFailure(.refused, "ifVersion is a version such as v11, or none")
   }
 
-  /// - Parameter version: `nil` moves the tag back to its previous version.
-  package func move(_ tag: String, to version: String?, if condition: TagChange.Condition, message: String)
-    async throws(ClientFailure) -> MovedTag
+  /// The move applies only to the position that was checked, so that it cannot undo a rollback that arrives meanwhile.
+  package func move(
+    _ tag: String, to version: String, if condition: TagChange.Condition, message: String,
+    allowing allowed: Set<Danger>
+  ) async throws(ClientFailure) -> MovedTag {
+    var request: VersionRequest = makeRequest(toMove: tag, if: condition, message: message)
+    guard let channel = VersionTag(tag), !allowed.contains(.withdrawn) else {
+      request.version = try await serverName(of: version)
+      return try await move(request)
+    }
+    var checked: ChannelPosition = try await position(of: channel)
+    for _ in 0..<Self.moveAttempts {
+      request.version = try await admit(version, to: checked).name
+      request.readIndex = checked.index
+      if condition == .any { request.ifVersion = checked.condition.text }
+      do { return try await move(request) } catch {
+        guard error.kind == .refused, let latest = try? await position(of: channel),
+          latest.hasMoved(since: checked)
+        else { throw error }
+        checked = latest
+      }
+    }
+    throw ClientFailure(.failed, "\(tag) has not moved, because other clients keep moving it: try again")
+  }
+
+  /// Finds a version for a channel.
+  /// - Throws: `.refused` if its content was withdrawn from that channel.
+  private func admit(_ name: String, to position: ChannelPosition) async throws(ClientFailure)
+    -> VersionLog.Version
+  {
+    let version: VersionLog.Version
+    if let selector = VersionSelector(name), let found = position.find(selector) {
+      version = found
+    } else {
+      version = try await resolve(name)
+    }
+    guard let withdrawal = position.obstacle(to: version.root) else { return version }
+    throw ClientFailure(.refused, withdrawal.refusal(ofMoveTo: version.number))
+  }
+
+  private func makeRequest(toMove tag: String, if condition: TagChange.Condition, message: String)
+    -> VersionRequest
   {
     var request = VersionRequest(keyspace: keyspace.description)
-    if let version { request.version = try await serverName(of: version) }
-    (request.tag, request.ifVersion, request.message) = (tag, condition.text, message)
-    return try await move(request)
+    request.tag = tag
+    request.ifVersion = condition.text
+    request.message = message
+    return request
   }
 
   /// A request without a version is a rollback.

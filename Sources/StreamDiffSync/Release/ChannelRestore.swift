@@ -51,11 +51,9 @@ package struct ChannelRestore {
 
   // MARK: Checks
 
-  /// - Parameters:
-  ///   - approved: the backup's versions that may be withdrawn ones.
-  ///   - alternative: says what restores a keyspace without channels.
+  /// - Parameter alternative: says what restores a keyspace without channels.
   package func steps(
-    for scope: RestorePlan.Scope, approving approved: [VersionNumber] = [], _ options: ReleaseOptions,
+    for scope: RestorePlan.Scope, _ options: ReleaseOptions,
     isDryRun: Bool, orElse alternative: String
   ) async throws -> [Step] {
     let history: TaggedHistory = try backup.wholeHistory(orElse: alternative)
@@ -64,10 +62,9 @@ package struct ChannelRestore {
     backup.warnings.forEach(observer.warn)
     try await server.client.open()
     let live: VersionLog? = try await liveLog()
-    let plan: RestorePlan = try checkedPlan(
-      of: history, scope, over: live ?? VersionLog(), approving: approved)
+    let plan: RestorePlan = try checkedPlan(of: history, scope, over: live ?? VersionLog())
     let positions = try await server.versions.positions(of: plan.channels.map(\.name))
-    for position in positions { try check(position, approving: approved, in: plan) }
+    for position in positions { try check(position, allowing: options.allowed, in: plan) }
 
     // The channels of one backup need not resemble each other, so a restore that is repeated after a kill must not judge
     // them by what it has published.
@@ -81,7 +78,6 @@ package struct ChannelRestore {
       var step = step(for: channel, of: history, replacing: current, options)
       step.source.backup = content
       step.source.isDryRun = isDryRun
-      if approved.contains(channel.version.number) { step.options.allowed.insert(.withdrawn) }
       if current == nil, !guardsNewChannels { step.options.deletesAnyway = true }
       // The first release makes its own checks before it changes anything, unless a revert precedes it.
       let followsChange: Bool = !steps.isEmpty || live?.revertTarget(for: step.root) != nil
@@ -114,8 +110,7 @@ package struct ChannelRestore {
   }
 
   private func checkedPlan(
-    of history: TaggedHistory, _ scope: RestorePlan.Scope, over live: VersionLog,
-    approving approved: [VersionNumber]
+    of history: TaggedHistory, _ scope: RestorePlan.Scope, over live: VersionLog
   ) throws -> RestorePlan {
     // No channel of the backup was removed from a keyspace of another name.
     let isCopy: Bool = backup.keyspace != server.keyspace
@@ -129,10 +124,6 @@ package struct ChannelRestore {
       guard !plan.channels.isEmpty else { throw ClientFailure(.refused, "nothing was restored; \(note)") }
       observer.warn(note)
     }
-    if let unknown = approved.first(where: { !plan.channels.map(\.version.number).contains($0) }) {
-      let named = plan.channels.map { "\($0.version.number) on \($0.name)" }.joined(separator: ", ")
-      throw ClientFailure(.refused, "--if-version names \(unknown), but \(backup.name) has \(named)")
-    }
     guard let limit = plan.exceededLimit else { return plan }
     let fitsAlone: Bool = RestorePlan(of: history, .channel(.stable), over: live).exceededLimit == nil
     let problem: String =
@@ -143,7 +134,7 @@ package struct ChannelRestore {
         + (fitsAlone ? wayToStable(in: plan) : ""))
   }
 
-  private func check(_ position: ChannelPosition, approving approved: [VersionNumber], in plan: RestorePlan)
+  private func check(_ position: ChannelPosition, allowing allowed: Set<Danger>, in plan: RestorePlan)
     throws
   {
     let version: VersionRecord = try backup.channel(position.channel).version
@@ -154,13 +145,13 @@ package struct ChannelRestore {
         "channel \(position.channel) names \(subject), which holds an unfinished push: restore the other channels by their names"
       )
     }
-    guard !approved.contains(version.number),
+    guard !allowed.contains(.withdrawn),
       let move = position.withdrawal(ofBackedUp: version, at: backup.time)
     else { return }
     throw ClientFailure(
       .refused,
       "the content of \(subject) was withdrawn from \(position.channel) \(move.attribution), so nothing was restored; "
-        + "\(advice(nil, ["--if-version", "\(version.number)"])) to restore it anyway"
+        + "\(advice(nil, ["--allow", Danger.withdrawn.rawValue])) to restore it anyway"
         + (position.channel == .stable ? "" : wayToStable(in: plan)))
   }
 

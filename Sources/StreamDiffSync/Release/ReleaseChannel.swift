@@ -80,7 +80,7 @@ public struct ReleaseChannel: Sendable {
   }
 
   /// Moves the channel to the version that the machines of another one run.
-  /// - Parameter ifVersion: the version that was approved. It must be that of `source`, and may be a withdrawn one.
+  /// - Parameter ifVersion: the version that was approved. It must be that of `source`.
   /// - Throws: `.failed` if the machines of `source` do not run the version; `.refused` if it is older than the channel's,
   ///   was withdrawn from it, or would delete more than half of its files.
   public func promote(

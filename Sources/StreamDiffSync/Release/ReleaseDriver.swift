@@ -162,7 +162,8 @@ package struct ReleaseDriver {
       if let refusal = comparison.refusal { throw refusal }
       record.pushed?.summary.entriesChanged = comparison.changed
       record.pushed?.deleted = comparison.deleted
-    case .tag(let tag, let version): try await channels.versions.tag("v\(version)", as: tag.description)
+    case .tag(let mark, let version):
+      try await channels.versions.tag("v\(version)", as: mark.description, allowing: [.withdrawn])
     case .untag(let tag): try await channels.versions.untag(tag.description)
     case .move(let move):
       try Task.checkCancellation()
@@ -304,7 +305,7 @@ extension ReleaseMachine.Pacing {
     if !unpaced.isEmpty {
       let time = movesFirst ? "now" : "at the end"
       warnings.append(
-        "these machines switch together \(time), because they pull without --atomic: "
+        "these machines switch together \(time), because they run `pull`, not `deploy`: "
           + ReleaseRefusal.names(unpaced))
     }
     if !unhealthy.isEmpty {

@@ -55,7 +55,8 @@ extension ReleaseRefusal {
       return "v\(number) was not promoted, because \(subject) is older than v\(current) on \(channel)"
     case .withdrawn(let number, let move):
       return
-        "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution)"
+        "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution): "
+        + ReleaseLedger.Withdrawal.remedy
     case .alreadyRolledBack(let number): return "\(target) was already rolled back to v\(number)"
     case .alreadyDropped(let candidate, let number):
       return "\(target) was already rolled back to v\(number), when v\(candidate) was dropped"
@@ -80,7 +81,7 @@ extension ReleaseRefusal {
     case .noTurns(let labels, let name):
       return
         "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "
-        + "that needs `deploy` or `pull --atomic`. Change them, or leave out --batch and --bake"
+        + "that needs `deploy`. Change them, or leave out --batch and --bake"
     case .contended:
       return "\(channel) has not moved, because other jobs keep changing \(target.keyspace): try again"
     }
@@ -96,9 +97,8 @@ extension ReleaseRefusal {
     case .haltedReturn(let name, _): .showChannel(name)
     case .older(let number, let current) where number > current: .approveVersion(number)
     case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
-    case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion
-    case .canariesFailed, .contended, .holding, .noTurns, .tooManyTags: nil
+    case .canariesFailed, .contended, .holding, .noTurns, .tooManyTags, .withdrawn: nil
     }
   }
 }

@@ -84,7 +84,7 @@ struct ServerChannels: ChannelStore {
   func renew(_ mark: ChannelMark) async throws {
     let name = mark.tag.description
     if try await versions.position(of: mark.tag).version != nil { try await versions.untag(name) }
-    try await versions.move(name, to: "v\(mark.subject)")
+    try await versions.move(name, to: "v\(mark.subject)", allowing: [.withdrawn])
   }
 
   func retry(_ labels: [String], on channel: VersionTag) async throws {

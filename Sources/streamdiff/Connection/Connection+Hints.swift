@@ -117,13 +117,8 @@ extension Connection {
     case .waitForOtherPush, .waitForOtherPull: "run this command again when that has ended"
     case .repairDamage: "run `\(hint(["push", "SOURCE", "--repair"], in: keyspace))` with an intact copy"
     // A machine reports these to the server, where the flags of its connection would mislead.
-    case .acceptLoss: "`deploy --once --accept-loss` lifts the hold"
-    case .acceptDeletions: "`deploy --once --accept-loss --delete-anyway` lifts the hold"
-    case .useDeployment(let path): "deploy to \(path)"
-    case .serveLink(let path): "`deploy` does not update: serve \(path)"
-    case .pullToFile: "\(name) holds keys, not a directory: `streamdiff pull` writes them to a file"
-    case .restoreOwners:
-      "only `pull --atomic --archive` restores owners, set-id bits and privileged attributes"
+    case .acceptLoss, .acceptDeletions, .useDeployment, .serveLink, .pullToFile, .restoreOwners:
+      remedy.description
     }
   }
 }

@@ -21,3 +21,18 @@ struct AllowOptions: ParsableArguments {
     return dangers
   }
 }
+
+/// `--allow` for the commands that move a channel to existing content.
+struct WithdrawnOption: ParsableArguments {
+  @Option(
+    help: ArgumentHelp("Accept content that was rolled back from the channel.", valueName: "withdrawn"),
+    completion: .list([Danger.withdrawn.rawValue]))
+  var allow: String?
+
+  var allowed: Set<Danger> { allow == nil ? [] : [.withdrawn] }
+
+  func validate() throws {
+    guard let allow, allow != Danger.withdrawn.rawValue else { return }
+    throw ValidationError("--allow '\(printable(allow.utf8.prefix(80)))': this command takes withdrawn")
+  }
+}

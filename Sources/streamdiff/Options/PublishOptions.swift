@@ -11,7 +11,6 @@ struct PublishOptions: ParsableArguments {
       valueName: "hex|none"))
   var ifRoot: String?
   @Option(help: ArgumentHelp("Give the version this name.", valueName: "name")) var tag: String?
-  @Flag(help: "Take the --tag from the version that has it, as `version tag --move` does.") var move = false
   @Option(help: ArgumentHelp("Describe the version in `version log`.", valueName: "text"))
   var message: String?
 
@@ -21,14 +20,12 @@ struct PublishOptions: ParsableArguments {
         "--if-root \(ifRoot): give a root of 64 hexadecimal digits (see `version log --json`), or none")
     }
     if let tag, VersionTag(tag) == nil { throw ValidationError("--tag: \(VersionTag.rule)") }
-    if move, tag == nil { throw ValidationError("--move needs --tag") }
   }
 
   func apply(to options: inout PushOptions) {
     options.isAtomic = atomic
     options.ifRoot = condition ?? .any
     options.tag = tag.flatMap { VersionTag($0) }
-    options.movesTag = move
     options.message = message.map { VersionNote.fitting(message: $0, warn: Output.complain) }
   }
 
@@ -36,7 +33,8 @@ struct PublishOptions: ParsableArguments {
   /// one, so only a person at a terminal is told.
   func mentionChannels(after version: PublishedVersion) {
     guard Output.isTerminal, tag == nil, version.number == 1, version.isNew else { return }
-    Output.complain("v1 is on no channel: if machines are to follow stable, push with --tag stable --move")
+    Output.complain(
+      "v1 is on no channel: if machines are to follow stable, use `publish`, or `version tag v1 stable`")
   }
 
   private var condition: RootCondition? {

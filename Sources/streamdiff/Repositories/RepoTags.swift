@@ -9,7 +9,7 @@ extension Repo {
       "tag",
       "Name a version, or move a tag to it.",
       """
-      `pull --repo URL --at TAG --follow` deploys what the tag names. A prune keeps a tagged version, and the one that the \
+      Machines that follow the tag deploy the version. Withdrawn content exits with 5. A prune keeps a tagged version, and the one that the \
       tag named before.
       """,
       examples: "tag s3://www/site v12 stable --move --if-version v11 --sign-key sign.key")
@@ -20,6 +20,7 @@ extension Repo {
     @Argument(help: "The tag.", transform: VersionTag.parse) var name: VersionTag
     @Flag(help: "Take the tag from the version that has it, in one step.") var move = false
     @OptionGroup var condition: TagConditionOption
+    @OptionGroup var withdrawn: WithdrawnOption
     @OptionGroup var output: JSONOption
 
     func validate() throws {
@@ -29,7 +30,7 @@ extension Repo {
     func execute() async throws {
       let request = try RepositoryHead.Tagging(name, moves: move, if: condition.value)
       let tags = RepositoryTags(of: try repository.openToWrite()) { Output.complain($0) }
-      let (tag, hasChanged) = try await tags.tag(target, request)
+      let (tag, hasChanged) = try await tags.tag(target, request, allowing: withdrawn.allowed)
       if output.json {
         return Output.print(JSON.object(tag.jsonMembers + [("moved", .bool(hasChanged))]).text)
       }

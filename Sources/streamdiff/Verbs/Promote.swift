@@ -27,7 +27,7 @@ struct Promote: ReleaseCommand {
   @Argument(help: "The channel to move, if not `stable`.", transform: VersionTag.parse) var to: VersionTag?
   @Option(
     help: ArgumentHelp(
-      "The version that was approved. It must be that of FROM, and may be a withdrawn one.", valueName: "v12"),
+      "The version that was approved. It must be that of FROM.", valueName: "v12"),
     transform: Self.parse(version:))
   var ifVersion: UInt64?
   @Option(name: .shortAndLong, help: ArgumentHelp("Describe the move.", valueName: "text")) var message:
@@ -36,6 +36,7 @@ struct Promote: ReleaseCommand {
   @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
   @OptionGroup var waiting: WaitOptions
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway: Bool = false
+  @OptionGroup var withdrawn: WithdrawnOption
   @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
@@ -48,8 +49,9 @@ struct Promote: ReleaseCommand {
   }
 
   func run() async throws {
-    let options = try waiting.options(
+    var options = try waiting.options(
       message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
+    options.allowed = withdrawn.allowed
     try await release(.promote(from: source.channel, approved: ifVersion), options)
   }
 

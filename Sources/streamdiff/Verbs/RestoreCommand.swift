@@ -31,10 +31,7 @@ struct RestoreCommand: AsyncParsableCommand {
   var target: ChannelSelection
   @Option(help: ArgumentHelp("The keyspace's name in the backup, if it is another.", valueName: "name"))
   var fromKeyspace: String?
-  @Option(
-    help: ArgumentHelp(
-      "Restore this version of the backup although it was withdrawn. Repeatable.", valueName: "version"))
-  var ifVersion: [String] = []
+  @OptionGroup var withdrawn: WithdrawnOption
   @Flag(help: "Also restore the channels that were removed since the backup.") var allChannels: Bool = false
   @Option(name: .shortAndLong, help: ArgumentHelp("Describe the new versions.", valueName: "text"))
   var message: String?
@@ -56,14 +53,7 @@ struct RestoreCommand: AsyncParsableCommand {
   private var snapshot: SnapshotSelector? { SnapshotSelector(argument: source) }
   private var original: KeyspaceName { fromKeyspace.flatMap { KeyspaceName($0) } ?? target.keyspace }
 
-  private var approved: [VersionNumber] {
-    ifVersion.compactMap { if case .number(let number)? = VersionSelector($0) { number } else { nil } }
-  }
-
   func validate() throws {
-    guard approved.count == ifVersion.count else {
-      throw ValidationError("--if-version takes a version such as v12")
-    }
     guard !allChannels || target.channel == nil else {
       throw ValidationError("give either NAME:CHANNEL or --all-channels")
     }
@@ -85,14 +75,15 @@ struct RestoreCommand: AsyncParsableCommand {
   }
 
   func run() async throws {
-    let options = try waiting.options(
+    var options = try waiting.options(
       message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
+    options.allowed = withdrawn.allowed
     let connection = try await Connection.forVerb(server)
     guard connection.repository == nil else {
       throw ValidationError("the remote names repositories, and `restore` needs a server")
     }
     do {
-      try await SignalHandler.ending {
+      try await SignalHandler.ending { [options] in
         try await connection.client().closing { try await restore(on: $0, over: connection, options) }
       }.get()
     } catch {
@@ -142,7 +133,7 @@ struct RestoreCommand: AsyncParsableCommand {
     var scope: RestorePlan.Scope = allChannels ? .all : .standing
     if let channel = target.channel { scope = .channel(channel) }
     let steps = try await restore.steps(
-      for: scope, approving: approved, options, isDryRun: dryRun, orElse: alternative)
+      for: scope, options, isDryRun: dryRun, orElse: alternative)
     let newest = target.channel == nil ? try await restore.newestForReaders(options) : nil
     var incomplete: (any Error)?
     for step in steps {

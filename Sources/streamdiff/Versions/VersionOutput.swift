@@ -73,7 +73,7 @@ extension VersionLog.Version {
   var warning: String? {
     guard hasUnfinishedPush else { return nil }
     return "warning: \(name) holds an unfinished push, so its files may be from two releases; "
-      + "`pull --atomic` refuses it"
+      + "`deploy` refuses it"
   }
 
   fileprivate func row(_ kind: KeyspaceKind) -> [String] {

@@ -76,6 +76,35 @@ import Testing
     }
   }
 
+  @Test("no move, new tag or tagged push brings withdrawn content back, unless the caller allows that")
+  func withdrawnContent() async throws {
+    try await withClient { client in
+      let versions = client.versions()
+      var options = PushOptions()
+      options.isAtomic = true
+      for text in ["good", "faulty"] {
+        try write(["page"], in: source, text: text)
+        _ = try await client.push(source, options: options)
+        try await versions.move("stable", to: "@newest")
+      }
+      try await versions.rollback("stable")
+      let move = await expectFailure(ClientFailure.self) {
+        try await versions.move("stable", to: "v2", ifVersion: "v1")
+      }
+      try await versions.untag("stable")
+      let tag = await expectFailure(ClientFailure.self) { try await versions.tag("v2", as: "stable") }
+      options.tag = VersionTag("stable")
+      let push = await expectFailure(ClientFailure.self) { [source, options] in
+        try await client.push(source, options: options)
+      }
+      for failure in [move, tag, push] {
+        #expect(failure?.kind == .refused && failure?.detail.contains("--allow withdrawn") == true)
+      }
+      #expect(try await versions.move("canary", to: "v2") == 2)
+      #expect(try await versions.move("stable", to: "v2", allowing: [.withdrawn]) == 2)
+    }
+  }
+
   @Test("a program publishes and rolls back, and cannot promote without a canary")
   func releases() async throws {
     try await withClient { client in

@@ -4,7 +4,7 @@ package struct PublishRequest: Hashable, Sendable {
   package var enablesVersions = false
   package var condition = RootCondition.any
   package var tag: VersionTag?
-  /// Takes `tag` from the version that has it.
+  /// Takes `tag` from the version that has it. Clients up to 0.10.0 push with this; later ones only ask for their role.
   package var movesTag = false
   package var message = ""
   /// A digest of the options that decide which entries the push leaves alone; `nil` for the defaults.

@@ -7,7 +7,7 @@ package struct ChannelPosition: Sendable {
   let versions: [VersionLog.Version]
   /// The channel's latest moves, the newest first.
   package let moves: [VersionLog.Move]
-  let index: LogIndex
+  package let index: LogIndex
   let rollout: BatchRollout?
   /// That of the whole keyspace.
   package let ledger: ReleaseLedger
@@ -41,9 +41,9 @@ package struct ChannelPosition: Sendable {
   var marks: [ChannelMark] { ChannelMark.all(of: channel, among: versions.flatMap(\.tags)) }
 
   /// Lets a move succeed only while the channel names this version.
-  var condition: TagChange.Condition { version.map { .version(VersionNumber($0)) } ?? .absent }
+  package var condition: TagChange.Condition { version.map { .version(VersionNumber($0)) } ?? .absent }
 
-  func find(_ selector: VersionSelector) -> VersionLog.Version? {
+  package func find(_ selector: VersionSelector) -> VersionLog.Version? {
     switch selector {
     case .number(let number): versions.first { $0.number == number.rawValue }
     case .tag(let tag): versions.first { $0.tags.contains(tag.description) }
@@ -58,7 +58,7 @@ package struct ChannelPosition: Sendable {
   // MARK: Changes since an earlier read
 
   /// Also true if the channel has moved away and back.
-  func hasMoved(since earlier: ChannelPosition) -> Bool {
+  package func hasMoved(since earlier: ChannelPosition) -> Bool {
     version != earlier.version || moves != earlier.moves
   }
 

@@ -4,7 +4,7 @@ extension ReleaseMachine {
 
   package enum Goal: Hashable, Sendable {
     case publish(via: VersionTag?)
-    /// - Parameter approved: the version that `from` must name. It may be a withdrawn one.
+    /// - Parameter approved: the version that `from` must name.
     case promote(from: VersionTag, approved: UInt64?)
     /// - Parameter to: `nil` for the last good version.
     case rollback(to: VersionSelector?, condition: TagChange.Condition)

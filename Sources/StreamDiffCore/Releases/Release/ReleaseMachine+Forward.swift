@@ -34,7 +34,7 @@ extension ReleaseMachine {
         return .finish(.refused(.older(version.number, than: current.number)))
       }
     }
-    if approved == nil, let withdrawal = position.withdrawal(of: version.root) {
+    if !allowsWithdrawn, let withdrawal = position.withdrawal(of: version.root) {
       return .finish(.refused(.withdrawn(version.number, by: withdrawal)))
     }
     guard position.find(version) != nil else { return expired(version) }

@@ -46,7 +46,7 @@ package struct ReleaseMachine: Sendable {
   package private(set) var undo: RollbackTarget?
 
   let guardsDeletions: Bool
-  /// Whether `publish` may release content that was withdrawn.
+  /// Whether the job may release content that was withdrawn.
   let allowsWithdrawn: Bool
   /// `false` for a repository, whose machines tell nobody what they run.
   let hasReports: Bool

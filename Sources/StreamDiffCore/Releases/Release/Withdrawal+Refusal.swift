@@ -1,8 +1,16 @@
 extension ReleaseLedger.Withdrawal {
-  /// Why `publish` refuses this content, and what to do.
+  /// The one way past each refusal of withdrawn content.
+  package static let remedy: String = "add \(Danger.withdrawn.flag) to release it again"
+
+  /// Why `publish` and `push --tag` refuse this content, and what to do.
   package var refusal: String {
     "nothing was published, because this content was withdrawn from \(channel) \(move.attribution)\(occasion): "
-      + "publish a fix, or add \(Danger.withdrawn.flag) to release it again"
+      + "publish a fix, or \(Self.remedy)"
+  }
+
+  /// Why the channel does not move to a version with this content, and what to do.
+  package func refusal(ofMoveTo number: UInt64) -> String {
+    "\(channel) has not moved, because the content of v\(number) was withdrawn from it \(move.attribution): \(Self.remedy)"
   }
 
   /// A failback withdraws a version without a move, so its record begins and ends at that version.
@@ -12,15 +20,11 @@ extension ReleaseLedger.Withdrawal {
   }
 }
 
-extension PublishRequest {
-  /// Why a push must not move its tag to this content. A pipeline that runs again would otherwise undo a rollback.
-  /// - Parameter ledger: is called only for a push that moves a tag.
-  package func refusal(ofMoveTo root: Digest, by ledger: () async throws -> ReleaseLedger) async rethrows
-    -> String?
-  {
-    guard movesTag, let tag, let move = try await ledger().withdrawal(of: root, from: tag) else { return nil }
-    return "nothing was published, because this content was withdrawn from \(tag) \(move.attribution): "
-      + "push a fix, or push it without --tag and --move, and then move \(tag) to that version"
+extension ChannelPosition {
+  /// What keeps a forward move from putting this content on the channel; `nil` if nothing does.
+  package func obstacle(to root: Digest) -> ReleaseLedger.Withdrawal? {
+    guard current?.root != root, let move = withdrawal(of: root) else { return nil }
+    return ReleaseLedger.Withdrawal(of: root, from: channel, by: move)
   }
 }
 

@@ -40,7 +40,9 @@ public enum Danger: String, CaseIterable, Sendable {
   }
   /// The dangers of losing what machines have. They do not apply to a channel that replaces nothing.
   package static let ofLoss: Set<Danger> = [.noIndex, .unreadable, .notExecutable, .shrunk]
-  package static let ofPush: [Danger] = [.ignored, .credentials, .git, .openFiles, .databases, .repeatedKeys]
+  package static let ofPush: [Danger] = [
+    .ignored, .withdrawn, .credentials, .git, .openFiles, .databases, .repeatedKeys,
+  ]
 
   /// The flag that accepts these dangers, such as "--allow empty,no-index".
   package static func flag(allowing dangers: [Danger]) -> String {

@@ -6,7 +6,7 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
   case showChannel(VersionTag)
   /// Name the version to which a rollback leads.
   case chooseVersion
-  /// Promote this version although it was withdrawn.
+  /// Promote this version although its restored content is older than the channel's.
   case approveVersion(UInt64)
   case publishFirstVersion
   case deployMachine(VersionTag)
@@ -42,12 +42,12 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
     case .waitForOtherPull: "--wait sets how long a pull waits"
     case .repairDamage(let name):
       "run `streamdiff push SOURCE --keyspace \(name) --repair` with an intact copy"
-    case .acceptLoss: "one pull with --accept-loss and without --unattended lifts the hold"
-    case .acceptDeletions: "one such pull without --unattended lifts the hold"
-    case .useDeployment(let path): "pull to \(path) with --atomic"
-    case .serveLink(let path): "--atomic does not update: serve \(path)"
+    case .acceptLoss: "`deploy --once --accept-loss` lifts the hold"
+    case .acceptDeletions: "`deploy --once --accept-loss --delete-anyway` lifts the hold"
+    case .useDeployment(let path): "deploy to \(path)"
+    case .serveLink(let path): "`deploy` does not update: serve \(path)"
     case .pullToFile(let name):
-      "--atomic deploys a directory, and \(name) is a plain keyspace: pull it to a file without --atomic"
+      "\(name) holds keys, not a directory: `streamdiff pull` writes them to a file"
     case .restoreOwners: "only --archive restores owners, set-id bits and privileged attributes"
     }
   }

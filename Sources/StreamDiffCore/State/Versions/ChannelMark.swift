@@ -3,7 +3,7 @@
 /// Every release of the server retains, replicates and backs up tags. The name includes the version, so a mark stops applying
 /// as soon as any client moves the channel.
 ///
-/// `push --move` sets no mark, so after such a move the reports alone decide. A release goes ahead with a warning if
+/// `version tag --move` sets no mark, so after such a move the reports alone decide. A release goes ahead with a warning if
 /// the keyspace has no space for its mark. The next release removes a mark `renewed`.
 package struct ChannelMark: Hashable, Sendable {
   package enum Kind: String, CaseIterable, Sendable {

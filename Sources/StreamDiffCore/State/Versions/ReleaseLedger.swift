@@ -3,8 +3,8 @@
 /// It names content by its root, so it stays true when a version is forgotten or gets another number. Servers, snapshots,
 /// exports and repositories store the same encoding.
 ///
-/// The server refuses no move. A release reads the ledger with its channel, and refuses withdrawn content itself. A
-/// command that names the version, such as `rollback --to`, can still move a channel there. Removing a channel
+/// The server cannot tell a forward move from `rollback --to`, which may return to withdrawn content. So a client reads the
+/// ledger with its channel, and refuses withdrawn content itself. Removing a channel
 /// withdraws nothing and clears nothing. A candidate that the group has dropped by itself is not recorded.
 package struct ReleaseLedger: Hashable, Sendable {
   /// Content that a person has rolled back from a channel, and that the channel has not named since.

@@ -126,10 +126,9 @@ public struct VersionLog: Hashable, Sendable {
   }
 
   /// Whether the newest version stays retained when a push publishes another.
-  /// - Parameter movedTag: the tag that the push moves, which stops retaining the version that it left before.
-  package func retainsHead(afterMoving movedTag: VersionTag?) -> Bool {
+  package var retainsHead: Bool {
     guard let head else { return false }
-    if !head.tags.isEmpty || head.formerTags.contains(where: { $0 != movedTag?.description }) { return true }
+    if !head.tags.isEmpty || !head.formerTags.isEmpty { return true }
     // At the limit, the oldest version without a tag gives way.
     let hasRoom =
       versions.count < VersionLimits.versions

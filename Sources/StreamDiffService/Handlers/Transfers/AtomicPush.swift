@@ -134,12 +134,15 @@ final class AtomicPush: Sendable {
     return try await beginDraft(after: head, isShared: isFirst && request.takesAnyDraft)
   }
 
+  /// Clients up to 0.10.0 can move a tag with a push, and leave this check to the server.
   private func refuseWithdrawnContent(in view: StateView) async throws {
-    guard let root = hello.root else { return }
-    let refusal = try await request.refusal(ofMoveTo: root) {
-      try await pool.run { [keyspace] in try view.completeLedger(of: keyspace) }
-    }
-    if let refusal { throw SyncProtocolError(.refused, refusal) }
+    guard request.movesTag, let tag = request.tag, let root = hello.root else { return }
+    let ledger: ReleaseLedger = try await pool.run { [keyspace] in try view.completeLedger(of: keyspace) }
+    guard let move = ledger.withdrawal(of: root, from: tag) else { return }
+    throw SyncProtocolError(
+      .refused,
+      "nothing was published, because this content was withdrawn from \(tag) \(move.attribution): "
+        + "push a fix, or push it without --tag and --move, and then move \(tag) to that version")
   }
 
   private func admit(replacing head: ReplicaContent, hasVersion: Bool) async throws {

@@ -33,6 +33,9 @@ package protocol PushClient: TransferClient, ComparedReceiver {
     -> HealResult
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
   func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
+  /// The rollback that has taken this content off a tag. The tag need not exist any more.
+  func withdrawal(of root: Digest, from tag: VersionTag, in keyspace: KeyspaceName) async throws
+    -> ReleaseLedger.Withdrawal?
   /// The versions that the channels of a keyspace name, for a push with a `Baseline`.
   func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions
   /// The sizes of files in the content that a push is about to replace.
@@ -82,6 +85,12 @@ extension StreamDiffClient: PushClient {
     try? await versions(of: keyspace).log()
   }
 
+  package func withdrawal(of root: Digest, from tag: VersionTag, in keyspace: KeyspaceName) async throws
+    -> ReleaseLedger.Withdrawal?
+  {
+    try await versions(of: keyspace).position(of: tag).obstacle(to: root)
+  }
+
   package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions {
     versions(of: keyspace)
   }
@@ -97,8 +106,7 @@ extension StreamDiffClient: PushClient {
 
   private func retainsContent(of keyspace: KeyspaceName, after request: PublishRequest) async throws -> Bool {
     do {
-      return try await versions(of: keyspace).log().retainsHead(
-        afterMoving: request.movesTag ? request.tag : nil)
+      return try await versions(of: keyspace).log().retainsHead
     } catch {
       if error.kind == .unreachable { throw error }
       // The first atomic push retains the present content as v1.

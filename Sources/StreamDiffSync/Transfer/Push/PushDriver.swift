@@ -235,8 +235,12 @@ struct PushDriver {
           throw await refusal.following(guardRefusal(of: attempt))
         }
       }
-      if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
+    } else if let tag = options.tag, !options.allowed.contains(.withdrawn) {
+      let withdrawal = try await client.withdrawal(
+        of: attempt.local.tree.root, from: tag, in: transfer.keyspace)
+      progress.reviewRefusal = withdrawal.map { ClientFailure(.refused, $0.refusal) }
     }
+    if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     if options.readsValuesFirst, sends, !attempt.hasBegun { try await attempt.readChangedValues(client) }
     let isDirectory = if case .directory = attempt.local { true } else { false }
     return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)
@@ -323,11 +327,6 @@ struct PushDriver {
   private mutating func note(_ error: any Error) -> PushMachine.Fault {
     lastError = error
     guard let failure = error as? ClientFailure else { return .fatal }
-    if options.movesTag, failure.statusReason == .needsOperator {
-      lastError = ClientFailure(
-        .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
-      return .fatal
-    }
     if failure.statusReason == .knownDamage { return .knownDamage }
     switch failure.reason {
     case .sourceChanged: return .sourceChanged

@@ -39,10 +39,8 @@ public struct PushOptions: Sendable {
   /// Publishes only if the keyspace holds this; otherwise the push throws `.refused` with the reason `.conflict`.
   /// This option, `tag` and `message` need `isAtomic` or a keyspace that is versioned already.
   public var ifRoot = RootCondition.any
-  /// A name for the version.
+  /// A name for the version. The push throws `.refused` if another version has it, or if the content was withdrawn from it.
   public var tag: VersionTag?
-  /// Takes `tag` from the version that has it.
-  package var movesTag = false
   /// Reads all values that differ before it sends the first, for a source that may be damaged.
   var readsValuesFirst: Bool = false
   /// The version keeps the first 1,024 bytes.

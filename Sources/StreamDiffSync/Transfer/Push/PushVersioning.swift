@@ -7,7 +7,6 @@ extension PushOptions {
     request.enablesVersions = isAtomic
     request.condition = ifRoot
     request.tag = tag
-    request.movesTag = movesTag
     request.needsIntact = refusesDamage
     request.message = message ?? ""
     request.takesAnyDraft = isAtomic && deletions != .none && local.map(EarlyPush.mayHaveSent) ?? true
@@ -45,10 +44,6 @@ extension PublishRequest {
       return ClientFailure(.refused, mismatch.description(for: keyspace), reason: .conflict)
     }
     guard let tag, hasVersion else { return nil }
-    if movesTag {
-      let ledger: ReleaseLedger = try await versions.position(of: tag).ledger
-      return await refusal(ofMoveTo: sourceRoot) { ledger }.map { ClientFailure(.refused, $0) }
-    }
     let log = try await versions.log()
     guard let owner = log.versions.first(where: { $0.tags.contains(tag.description) }) else { return nil }
     if owner == log.head, owner.root == sourceRoot, !owner.hasUnfinishedPush { return nil }

@@ -177,9 +177,7 @@ import Testing
 
   @Test("the newest version outlives a push by `keep` or by a tag")
   func retention() {
-    func retains(keep: Int, tags: [String] = [], former: [String] = [], tagged: Int = 0, moving: String = "")
-      -> Bool
-    {
+    func retains(keep: Int, tags: [String] = [], former: [String] = [], tagged: Int = 0) -> Bool {
       var log = VersionLog()
       log.keep = keep
       log.versions = (0...tagged).map {
@@ -187,12 +185,11 @@ import Testing
       }
       for index in log.versions.indices { log.versions[index].tags = index == 0 ? tags : ["t\(index)"] }
       log.versions[0].formerTags = former
-      return log.retainsHead(afterMoving: VersionTag(moving))
+      return log.retainsHead
     }
-    #expect(!VersionLog().retainsHead(afterMoving: nil))
+    #expect(!VersionLog().retainsHead)
     #expect(retains(keep: 2) && !retains(keep: 1))
-    #expect(retains(keep: 1, tags: ["stable"]) && retains(keep: 1, tags: ["stable"], moving: "stable"))
-    #expect(retains(keep: 1, former: ["stable"]) && !retains(keep: 1, former: ["stable"], moving: "stable"))
+    #expect(retains(keep: 1, tags: ["stable"]) && retains(keep: 1, former: ["stable"]))
     #expect(retains(keep: 10, tagged: 98) && !retains(keep: 10, tagged: 99))
   }
 }

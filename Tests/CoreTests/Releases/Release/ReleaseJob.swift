@@ -13,9 +13,10 @@ struct ReleaseJob {
 
   init(
     _ goal: ReleaseMachine.Goal, _ content: ReleaseContent? = nil, on channel: VersionTag = .stable,
-    deletesAnyway: Bool = false
+    deletesAnyway: Bool = false, allowsWithdrawn: Bool = false
   ) {
-    machine = ReleaseMachine(goal, on: channel, guardsDeletions: !deletesAnyway)
+    machine = ReleaseMachine(
+      goal, on: channel, guardsDeletions: !deletesAnyway, allowsWithdrawn: allowsWithdrawn)
     self.content = content
     self.deletesAnyway = deletesAnyway
   }

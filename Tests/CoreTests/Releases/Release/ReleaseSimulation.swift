@@ -68,7 +68,8 @@ struct ReleaseSimulation {
     let channel: VersionTag = chance(4) ? .canary : .stable
     if isRollback { return ReleaseJob(.rollback(to: nil, condition: .any), on: channel) }
     if chance(5) {
-      return ReleaseJob(.promote(from: .canary, approved: chance(4) ? server.version(of: .canary) : nil))
+      let approved: UInt64? = chance(4) ? server.version(of: .canary) : nil
+      return ReleaseJob(.promote(from: .canary, approved: approved), allowsWithdrawn: approved != nil)
     }
     let content =
       chance(3)

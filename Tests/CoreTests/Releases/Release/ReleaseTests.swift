@@ -177,7 +177,7 @@ import Testing
     #expect(server.content(of: .canary)?.id == 1 && server.version(of: .stable) == 1)
   }
 
-  @Test func aWithdrawnVersionNeedsApproval() throws {
+  @Test func anApprovalDoesNotLiftAWithdrawal() throws {
     server.addMachines(1, on: .canary)
     publish(1)
     publish(2, via: .canary)
@@ -187,7 +187,9 @@ import Testing
     #expect(promote() == .refused(.withdrawn(2, by: rollback)))
     #expect(
       promote(approving: 1) == .refused(.unexpectedVersion(.canary, expected: .version(.first), found: 2)))
-    #expect(promote(approving: 2) == .done && server.version(of: .stable) == 2)
+    #expect(promote(approving: 2) == .refused(.withdrawn(2, by: rollback)))
+    let allowed = run(ReleaseJob(.promote(from: .canary, approved: 2), allowsWithdrawn: true))
+    #expect(allowed.outcome == .done && server.version(of: .stable) == 2)
     publish(3)
     #expect(promote(approving: 2) == .refused(.older(2, than: 3)))
   }
