@@ -24,7 +24,9 @@ enum CommandSuggestion {
       guard !commands.isEmpty, !word.hasPrefix("-"), word != "help" else { return nil }
       guard let command = commands.first(where: { $0._commandName == word }) else {
         let prefix = path.joined(separator: " ")
-        let guesses = guesses(for: word.lowercased(), among: commands).map { "`\(prefix) \($0)`" }
+        let isTopLevel: Bool = StreamDiff.configuration.subcommands.contains { $0._commandName == word }
+        var guesses = Self.guesses(for: word.lowercased(), among: commands).map { "`\(prefix) \($0)`" }
+        if guesses.isEmpty, isTopLevel { guesses = ["`\(StreamDiff._commandName) \(word)`"] }
         let advice = guesses.isEmpty ? "" : " Did you mean \(guesses.joined(separator: " or "))?"
         return "'\(printable(word.utf8.prefix(80)))' is not a command.\(advice) See `\(prefix) --help`."
       }

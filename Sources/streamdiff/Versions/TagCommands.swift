@@ -27,34 +27,6 @@ struct MoveOptions: ParsableArguments {
 }
 
 extension Versions {
-  struct Rollback: VersionSubcommand {
-    static let configuration = command(
-      "rollback",
-      "Move a channel back to the version that it named before.",
-      "A second rollback in a row exits with 5, because it would deploy the version that the first one has withdrawn. "
-        + "Needs the role operator, and works below the disk floor.",
-      example: "rollback stable --if-version v12 --in site")
-
-    @OptionGroup var server: ServerOptions
-    @OptionGroup var keyspace: KeyspaceOptions
-    @OptionGroup var named: NameOption
-    @Argument(help: "The channel.") var name: String
-    @OptionGroup var moving: MoveOptions
-
-    func validate() throws {
-      if case .number? = VersionSelector(name) {
-        throw ValidationError(
-          "\(name) is a version, and rollback takes a channel; `streamdiff rollback \(named.target?.name ?? keyspace.given ?? "NAME") --to \(name)` rolls stable back to it"
-        )
-      }
-      try check(tag: name)
-    }
-
-    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
-      try await move(name, to: nil, moving, in: versions)
-    }
-  }
-
   struct Moves: VersionSubcommand {
     static let configuration = command(
       "moves",
@@ -89,39 +61,25 @@ extension Versions {
   }
 }
 
-extension VersionSubcommand {
-  /// - Parameter target: `nil` for a rollback.
-  func move(_ tag: String, to target: String?, _ options: MoveOptions, in versions: KeyspaceVersions)
-    async throws
-  {
+extension Versions.Tag {
+  func moveTag(in versions: KeyspaceVersions) async throws {
     let moved: MovedTag = try await versions.move(
-      tag, to: target, if: options.condition.value,
-      message: VersionNote.fitting(message: options.message ?? "", warn: Output.complain))
+      name, to: target, if: moving.condition.value,
+      message: VersionNote.fitting(message: moving.message ?? "", warn: Output.complain),
+      allowing: withdrawn.allowed)
     let text: String =
       switch moved.move.map(\.from) {
-      case nil: "tag \(tag) of \(keyspace.name) names v\(moved.number) already"
-      case .some(nil): "tagged v\(moved.number) of \(keyspace.name) as \(tag)"
-      case .some(let from?):
-        "moved tag \(tag) of \(keyspace.name) \(target == nil ? "back " : "")from v\(from) to v\(moved.number)"
+      case nil: "tag \(name) of \(keyspace.name) names v\(moved.number) already"
+      case .some(nil): "tagged v\(moved.number) of \(keyspace.name) as \(name)"
+      case .some(let from?): "moved tag \(name) of \(keyspace.name) from v\(from) to v\(moved.number)"
       }
     let fields: [(String, JSON)] = [
-      ("tag", .string(tag)), ("moved", .bool(moved.move != nil)),
+      ("tag", .string(name)), ("moved", .bool(moved.move != nil)),
       ("from", moved.move?.from.map { .number($0) } ?? .null),
     ]
     print((moved.version?.json ?? [("version", .number(moved.number))]) + fields, or: text)
-    moved.warn()
-  }
-}
-
-extension MovedTag {
-  func warn() {
-    if let reason = log.rollout?.haltReason { Output.complain(RolloutStatus.cell(reason)) }
-    if let warning = version?.warning { Output.complain(warning) }
-    if let damage {
-      Output.complain(
-        "only machines that still have v\(number) can go back to it, because the server cannot read it: \(damage)"
-      )
-    }
+    if let reason = moved.log.rollout?.haltReason { Output.complain(RolloutStatus.cell(reason)) }
+    if let warning = moved.version?.warning { Output.complain(warning) }
   }
 }
 

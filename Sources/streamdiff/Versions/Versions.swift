@@ -5,12 +5,12 @@ import StreamDiffService
 struct Versions: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "version",
-    abstract: "List, compare, tag and roll back the versions of a keyspace.",
+    abstract: "List, compare, tag and revert the versions of a keyspace.",
     discussion: """
       Examples:
         streamdiff version log site
         streamdiff version diff site v11 v12
-        streamdiff version revert v11 --in site
+        streamdiff version revert v11 --in prices
         streamdiff version tag v12 stable --move --in site
 
       Each `publish` or `push --atomic` creates a version. Name one by its number, as in v12, or by a tag; `pull`, \
@@ -19,7 +19,7 @@ struct Versions: AsyncParsableCommand {
       \(Exit.table)
       """,
     subcommands: [
-      Log.self, Diff.self, Revert.self, Tag.self, Rollback.self, Moves.self, Untag.self, Discard.self,
+      Log.self, Diff.self, Revert.self, Tag.self, Moves.self, Untag.self, Discard.self,
       Keep.self,
     ])
 
@@ -111,8 +111,8 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "revert",
       "Publish the content of an earlier version as a new version.",
-      "No content crosses the network, and no channel moves. For a keyspace with the channel stable, use `rollback`.",
-      example: "revert v11 --message 'v12 broke the login' --in site")
+      "No content crosses the network, and no channel moves. If the keyspace has the channel stable, the command exits with 5: use `rollback`.",
+      example: "revert v11 --message 'v12 has wrong prices' --in prices")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
@@ -130,6 +130,15 @@ struct Versions: AsyncParsableCommand {
     }
 
     func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
+      let log: VersionLog = try await versions.log()
+      guard log.defaultVersion != .stable else {
+        let version: String = target == VersionChoice.newestName ? log.head?.name ?? target : target
+        let rollback: String = connection.hint(verb: ["rollback", "\(keyspace.name)", "--to", version])
+        throw ClientFailure(
+          .refused,
+          "nothing was reverted, because readers of \(keyspace.name) get stable, which a revert does not move: run `\(rollback)`"
+        )
+      }
       let (head, isNew) = try await versions.publish(
         target, ifRoot: ifRoot.flatMap { Digest(hex: $0) },
         message: VersionNote.fitting(message: message ?? "", warn: Output.complain))
@@ -139,14 +148,6 @@ struct Versions: AsyncParsableCommand {
         : "\(keyspace.name) has the content of \(target) already: \(head.name) stays the newest version"
       print(head.json + [("new_version", .bool(isNew))], or: "\(text), root \(head.root)")
       if let warning = head.warning { Output.complain(warning) }
-      // The revert has succeeded, even if this read fails.
-      guard let stable = try? await versions.position(of: .stable).current, stable.root != head.root else {
-        return
-      }
-      let version = target == VersionChoice.newestName ? head.name : target
-      let rollback = connection.hint(verb: ["rollback", "\(keyspace.name)", "--to", version])
-      Output.complain(
-        "stable still names \(stable.name), so readers do not get this version: `\(rollback)` moves it")
     }
   }
 
@@ -155,7 +156,8 @@ struct Versions: AsyncParsableCommand {
       "tag",
       "Name a version, or move a tag to it.",
       "A tagged version is retained until its tags are removed. With --move, the version that loses the tag is retained "
-        + "until the next move, and the machines on that channel deploy the new one. Moving needs the role operator.",
+        + "until the next move, and the machines on that channel deploy the new one. Moving needs the role operator. "
+        + "Content that was withdrawn from the tag exits with 5.",
       example: "tag v12 stable --move --if-version v11 --in site")
 
     @OptionGroup var server: ServerOptions
@@ -165,6 +167,7 @@ struct Versions: AsyncParsableCommand {
     @Argument(help: "The new tag. It must not look like a number or a version.") var name: String
     @Flag(help: "Take the tag from the version that has it, in one step.") var move = false
     @OptionGroup var moving: MoveOptions
+    @OptionGroup var withdrawn: WithdrawnOption
 
     func validate() throws {
       if !move, moving.condition.ifVersion != nil || moving.message != nil {
@@ -175,8 +178,8 @@ struct Versions: AsyncParsableCommand {
     }
 
     func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
-      if move { return try await move(name, to: target, moving, in: versions) }
-      let tagged = try await versions.tag(target, as: name)
+      if move { return try await moveTag(in: versions) }
+      let tagged = try await versions.tag(target, as: name, allowing: withdrawn.allowed)
       print(tagged.json, or: "tagged \(tagged.name) of \(keyspace.name) as \(name)")
     }
   }

@@ -45,7 +45,7 @@ public enum VersionRefusal: Error, Hashable, Sendable {
     case .unknownVersion(.tag(let tag)):
       "keyspace \(name) has no tag \(tag): `streamdiff version log` lists the tags"
     case .tagInUse(let tag, let number):
-      "tag \(tag) already names \(number) of keyspace \(name): choose another, add --move, or run `streamdiff version untag \(tag)`"
+      "tag \(tag) already names \(number) of keyspace \(name): choose another, or run `streamdiff version tag VERSION \(tag) --move`"
     case .tagMismatch(let tag, let expected, let found):
       "tag \(tag) of keyspace \(name) \(found.map { "names \($0)" } ?? "does not exist"), but the condition was "
         + "\(expected?.description ?? "none"): the tag has not moved"
@@ -53,7 +53,7 @@ public enum VersionRefusal: Error, Hashable, Sendable {
       "tag \(tag) of keyspace \(name) has no previous version: name one with `streamdiff version tag VERSION \(tag) --move`"
     case .rolledBack(let tag, let from, let to):
       "tag \(tag) of keyspace \(name) was already rolled back from \(from) to \(to): to move it again, run "
-        + "`streamdiff version tag VERSION \(tag) --move`"
+        + "`streamdiff rollback \(name):\(tag) --to VERSION`"
     case .tooManyTags:
       "a keyspace has at most \(VersionLimits.taggedVersions) tagged versions with \(VersionLimits.tagsPerVersion) tags "
         + "each, including the previous versions of moved tags: remove a tag of keyspace \(name) with `streamdiff version untag`"
