@@ -5,16 +5,16 @@ import StreamDiffService
 import StreamDiffStores
 import StreamDiffTransport
 
-struct Push: KeyspaceCommand {
+struct Push: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "push",
     abstract: "Make a keyspace equal to a directory, a file, etcd or Redis.",
     discussion: """
       Examples:
-        streamdiff push ./site
-        streamdiff push ./site --follow --exclude '*.log'
-        streamdiff push ./site --atomic --tag release-42 --message 'New prices'
-        streamdiff push users.ndjson --keyspace users
+        streamdiff push ./site site
+        streamdiff push ./site site --follow --exclude '*.log'
+        streamdiff push ./site site --atomic --tag release-42
+        streamdiff push users.ndjson users
 
       Only what differs is sent. A push that would delete more than half of the keyspace changes nothing and exits \
       with 5.
@@ -52,6 +52,7 @@ struct Push: KeyspaceCommand {
       The push exits with 5 before any change for these dangers, unless --allow names them:
         ignored        a file that SOURCE/.streamdiffignore names; give
                        that file to --exclude-from to obey it
+        withdrawn      content that was rolled back from the --tag
         credentials    this command's token or keys, or a private key
                        beside its CA file
         git            .git, for a repository that is not encrypted
@@ -72,20 +73,19 @@ struct Push: KeyspaceCommand {
       character. In NDJSON, keys are treated as paths.
 
       More examples:
-        streamdiff push orders.ndjson --key id --keyspace orders
-        streamdiff push ./site --atomic --tag canary --move
-        streamdiff push ./build-42 --base ./build-41
-        streamdiff push ./checkpoint --keep-base --follow
-        streamdiff push hub/models--gpt2/snapshots/607a30d --copy-links
-        streamdiff push disk.img --file --keyspace disk
-        streamdiff push /srv/root --archive --keyspace root
-        zcat users.ndjson.gz | streamdiff push - --keyspace users
-        streamdiff push etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
-        streamdiff push rocksdb:/var/lib/app/db --follow --keyspace app
-        streamdiff push ./site --repo s3://www/site --sign-key sign.key
-        streamdiff push ./site --dry-run
-        streamdiff push ./site --repair
-        streamdiff push ./site --exclude '*.log' --exclude /cache/
+        streamdiff push orders.ndjson orders --key id
+        streamdiff push ./build-42 app --base ./build-41
+        streamdiff push ./checkpoint model --keep-base --follow
+        streamdiff push hub/models--gpt2/snapshots/607a30d gpt2 --copy-links
+        streamdiff push disk.img disk --file
+        streamdiff push /srv/root root --archive
+        zcat users.ndjson.gz | streamdiff push - users
+        streamdiff push etcd://127.0.0.1:2379 app --prefix /app/
+        streamdiff push rocksdb:/var/lib/app/db app --follow
+        streamdiff push ./site site --repo s3://www/site --sign-key sign.key
+        streamdiff push ./site site --dry-run
+        streamdiff push ./site site --repair
+        streamdiff push ./site site --exclude '*.log' --exclude /cache/
 
       \(Exit.table)
       """)
@@ -100,6 +100,7 @@ struct Push: KeyspaceCommand {
     help:
       "A directory, a file of NDJSON, an export file, etcd://HOST:PORT, redis://HOST:PORT, rocksdb:DIR, or - for standard input."
   ) var source: LocationArgument
+  @Argument(help: Versions.nameHelp, transform: ChannelSelection.parse) var name: ChannelSelection?
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -152,7 +153,13 @@ struct Push: KeyspaceCommand {
     set { flags.keyspace = newValue }
   }
 
+  var selection: ChannelSelection? { name }
+  var readsBackup: Bool { repository.repo != nil }
+
   func validate() throws {
+    if let name, name.channel != nil {
+      throw ValidationError("a push moves no channel: use `streamdiff publish SOURCE \(name.name)`")
+    }
     try validateRepair()
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
     try flags.input.validateLinks(for: source)
@@ -168,9 +175,9 @@ struct Push: KeyspaceCommand {
     guard flags.settle == nil || flags.follow && source.rocksDBDirectory == nil else {
       throw ValidationError("--settle needs --follow, and a directory or --file")
     }
-    if flags.follow, versions.ifRoot != nil || versions.tag != nil && !versions.move {
+    if flags.follow, versions.ifRoot != nil || versions.tag != nil {
       throw ValidationError(
-        "--follow publishes many versions: leave out --if-root and --tag, or add --move to the tag")
+        "--follow publishes many versions: leave out --if-root and --tag")
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
@@ -236,7 +243,7 @@ struct Push: KeyspaceCommand {
       if result.hasFailed { throw Exit.failed }
       if result.unsupported.count > 0 || !result.kept.isEmpty || !result.held.isEmpty { throw Exit.partial }
     } catch {
-      throw Exit.because(of: error, on: connection)
+      throw exit(after: error, on: connection)
     }
   }
 
@@ -314,9 +321,6 @@ struct Push: KeyspaceCommand {
       Output.print(
         version.text + (mayHaveEnabled ? "; keyspace \(flags.keyspace.name) is now versioned" : ""))
       versions.mentionChannels(after: version)
-    }
-    if let version = result.version, let tag = versions.tag, versions.move {
-      Output.print("tag \(tag) names v\(version.number)")
     }
     for line in result.baseLines(isToRepository: repository.repo != nil) { Output.print(line) }
     guard result.stillDiffers else { return }

@@ -10,6 +10,15 @@ enum UsageHint {
     "scan": "To see when keys expire: streamdiff scan --deadlines",
   ]
 
+  /// The operands of the commands that take both a path and a NAME.
+  private static let operands: [String: String] = ["push": "SOURCE NAME", "pull": "NAME DEST"]
+
+  /// The flags of a deployment, which `pull` does not make.
+  private static let deploymentFlags: Set<Substring> = [
+    "--atomic", "--keep", "--shared", "--disposable", "--check", "--exec", "--exec-timeout", "--exec-grace",
+    "--rollback-on-failure", "--unattended", "--spread",
+  ]
+
   /// - Returns: the whole text to print, or `nil` if there is no hint for `error`.
   static func fullMessage(for error: any Error, in arguments: [String]) -> String? {
     guard StreamDiff.exitCode(for: error) == .validationFailure,
@@ -63,7 +72,9 @@ enum UsageHint {
     {
       return "\(message). This command takes one path; name the server with --server \(address)."
     }
-    if message.hasPrefix("Unexpected argument"), ["push", "pull", "ls"].contains(first) {
+    let form: String? = operands[first].map { "Write: streamdiff \(first) \($0)" }
+    if message.hasPrefix("Unexpected argument"), let form { return "\(message). \(form)" }
+    if message.hasPrefix("Unexpected argument"), first == "ls" {
       return "\(message). This command takes one path; name a keyspace with --keyspace."
     }
     let quoted = message.split(separator: "'")
@@ -77,8 +88,14 @@ enum UsageHint {
       return "\(unknown) This command needs a server. \(advice)"
     }
     if option == "--keyspace", first == "status" { return "\(unknown) Write: streamdiff status NAME" }
-    if option == "--in", ["push", "pull"].contains(first) {
-      return "\(unknown) Write --keyspace NAME, and add --login to use your saved token."
+    if option == "--in", let form { return "\(unknown) \(form)" }
+    if first == "pull", deploymentFlags.contains(option) {
+      return
+        "\(unknown) `streamdiff deploy NAME DEST [--once]` switches between whole trees, and runs commands."
+    }
+    if option == "--move", first == "push" {
+      return "\(unknown) `streamdiff publish SOURCE NAME` moves a channel, and so does "
+        + "`streamdiff version tag VERSION CHANNEL --move`."
     }
     if ["--bwlimit", "--limit-upload", "--limit-download"].contains(option) {
       return "\(unknown) --rate-max limits a transfer, as in --rate-max 5MB."
