@@ -24,7 +24,7 @@ from lab import Lab, served, why_not
 from small_update import write_release
 from streamdiff_tools import BINARY, main, require, scratch, wait_until
 
-TARGETS = {"`push --atomic`": 7, "with `--base`": 4, "`pull --atomic --at TAG`": 6, "a machine's switch": 3}
+TARGETS = {"`push --atomic`": 7, "with `--base`": 4, "`deploy --once`": 6, "a machine's switch": 3}
 SCATTERED_ENTRIES = 500_000
 SCATTERED_ROW = "`push` of scattered changes"
 # The digests of the keys decide the depth of their Merkle tree, so it is the same in every run.
@@ -65,16 +65,17 @@ def measure(work: Path, rtt: int) -> dict[str, float]:
         first_line(start(stack, near.command(*serve, *authority.node(host=near.address).flags)))
         server = ("--server", f"{near.address}:7400", *authority.client("builder").flags)
         push = (BINARY, "push", "--atomic", *server)
-        pull = (BINARY, "pull", work / "machine", "--atomic", "--at=stable", *server)
+        deploy = (BINARY, "deploy", "default", work / "machine", *server)
         near.run(*push, releases[0], "--tag=stable")
-        near.run(*pull)
+        near.run(*deploy, "--once")
         seconds = {
             "`push --atomic`": timed(far.run, *push, releases[1]),
-            "with `--base`": timed(far.run, *push, releases[2], "--base", releases[1], "--tag=stable", "--move"),
-            "`pull --atomic --at TAG`": timed(far.run, *pull),
+            "with `--base`": timed(far.run, *push, releases[2], "--base", releases[1]),
         }
+        near.run(BINARY, "version", "tag", "v3", "stable", "--move", *server)
+        seconds["`deploy --once`"] = timed(far.run, *deploy, "--once")
         near.run(*push, releases[3])
-        first_line(start(stack, far.command(*pull, "--follow", "--unattended")))
+        first_line(start(stack, far.command(*deploy)))
         # The follower reports its first round, and prepares its next tree.
         time.sleep(2)
         link = work / "machine/current"

@@ -48,9 +48,9 @@ def measure(work: pathlib.Path, group: Group, machines: IdleMachines) -> list[fl
         run("push", write_tree(work / "source", {"page": b"1"}), "--atomic", "--tag=stable", server=group)
         networks = [stack.enter_context(IsolatedNetwork()) for _ in range(2)]
         for number, (network, flags) in enumerate(zip(networks, ([], [f"--interval={INTERVAL}s"]), strict=True)):
-            pull = ("pull", work / f"copy-{number}", "--atomic", "--follow", "--unattended", "--at=stable", *flags)
+            deploy = ("deploy", "default", work / f"copy-{number}", *flags)
             door = stack.enter_context(network.route_to(member.address))
-            stack.enter_context(network(BackgroundCommand, work, *pull, *group.client_flags, server=door))
+            stack.enter_context(network(BackgroundCommand, work, *deploy, *group.client_flags, server=door))
         run("rollout", "wait", "v1", "--count=2", server=group)
         time.sleep(MARGIN)
         before = [each.carried for each in networks]

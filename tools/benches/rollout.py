@@ -31,7 +31,6 @@ from replica_group import Group
 from streamdiff_tools import Server, main, processor_seconds, require, run, run_json, scratch, wait_until
 from tcp_proxy import Fault, Proxy, Stream
 
-FOLLOW = ("--atomic", "--follow", "--at", "stable", "--json")
 TIMEOUT = 300
 BATCHES = 10
 REPORT = "Rollout/Report"
@@ -69,7 +68,7 @@ def publish(source: pathlib.Path, version: int, server: Any) -> None:
     if version == 3:
         run("publish", source, "default", "--batch", f"{100 // BATCHES}%", server=server)
     else:
-        run("push", source, "--atomic", "--tag", "stable", "--move", server=server)
+        run("publish", source, "default", "--no-wait", server=server)
 
 
 def machines_at(version: int, server: Any) -> int:
@@ -82,7 +81,7 @@ def compare_calls(work: pathlib.Path) -> None:
     with Server(work / "alone") as server, Proxy(server.port, real) as first, Proxy(server.port, light) as second:
         publish(work / "first", 1, server)
         with (
-            BackgroundCommand(work, "pull", work / "copy", *FOLLOW, server=first) as follower,
+            BackgroundCommand(work, "deploy", "default", work / "copy", "--json", server=first) as follower,
             LightFollowers(work, 1, [second.port]) as fleet,
         ):
             wait_until(lambda: machines_at(1, server) == 2, TIMEOUT, "both followers", pause=0.2)
@@ -196,7 +195,7 @@ def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, flo
         term = group.status(leader)["term"]
         real = []
         for name in (f"real-{number}" for number in range(options.real)):
-            arguments = ("pull", work / name, *FOLLOW, "--name", name, *group.client_flags)
+            arguments = ("deploy", "default", work / name, "--json", "--name", name, *group.client_flags)
             real.append(stack.enter_context(BackgroundCommand(work, *arguments, server=group)))
         ports = [member.port for member in group.replicas]
         fleet = stack.enter_context(LightFollowers(work, machines - options.real, ports, identity))

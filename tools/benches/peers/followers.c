@@ -1,5 +1,5 @@
-// Many followers in one process. Each has its own connection and makes the calls of `pull --atomic --follow --at stable`, with
-// its keepalives, heartbeats and retries. It checks the checksums and roots of a patch instead of applying it.
+// Many followers in one process. Each has its own connection and makes the calls of `deploy`, with its keepalives,
+// heartbeats and retries. It checks the checksums and roots of a patch instead of applying it.
 // In a rollout in batches it waits for its turn. It knows neither bakes nor halts.
 //
 //   followers COUNT PORT...

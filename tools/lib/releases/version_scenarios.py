@@ -20,6 +20,7 @@ def collect(outputs: Outputs, work: Path) -> None:
         _channels(outputs, server, site, work)
         _files(outputs, server)
         _backups(outputs, server, work)
+    _revert(outputs, site, work)
     _bases(outputs, work)
     _gaps(outputs, work)
     _published_repository(outputs, site, work)
@@ -30,18 +31,19 @@ def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     # These two have a warning only in the server's first 30 s.
     outputs.run("rollout status", server=server)
     outputs.run("rollout wait", "stable", "--count=1", "--timeout=0s", server=server, code=1)
-    outputs.run("pull", work / "app", "--atomic", server=server)
+    outputs.run("deploy", "default", work / "app", "--once", "--or-newest", server=server)
+    first = shutil.copytree(site, work / "first", symlinks=True)
     (site / "docs/old").unlink()
     write_tree(site, {"page": b"first" * 1000 + b"second", "new": b"new"})
     outputs.run("push --dry-run", site, server=server)
     outputs.run("push", site, "--atomic", server=server)
-    outputs.run("pull", work / "app", "--atomic", "--at=@newest", server=server)
+    outputs.run("deploy", "default", work / "app", "--once", "--at=@newest", server=server)
     for command, *arguments in (("get", "page"), ("scan",), ("pull", work / "copy")):
         outputs.run(str(command), *arguments, "--at=stable", server=server)
     outputs.run("version log", server=server)
     outputs.run("version diff", "v1", "v2", server=server)
     outputs.run("version tag", "v2", "next", server=server)
-    outputs.run("version revert", "stable", "--message=undo", server=server)
+    run("push", first, "--message=undo", server=server)
     outputs.run("version untag", "next", server=server)
     outputs.run("version keep", 5, server=server)
     outputs.run("version discard", server=server)
@@ -51,23 +53,32 @@ def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
 
 
 def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
-    outputs.run("push", site, "--atomic", "--tag=stable", "--move", server=server)
+    outputs.run("push", site, "--atomic", server=server)
+    run("version", "tag", "v4", "stable", "--move", server=server)
     base = shutil.copytree(site, work / "base", symlinks=True)
     write_tree(site, {"page": b"first" * 1000 + b"patched"})
     outputs.run("push", site, "--atomic", "--base", base, "--tag=canary", server=server)
     outputs.run("version tag", "canary", "stable", "--move", "--message=promote", server=server)
-    outputs.run("version rollback", "stable", server=server)
+    run("rollback", "default", "--no-wait", server=server)
     outputs.run("version moves", "stable", server=server)
-    outputs.run("pull", work / "web", "--atomic", "--at=stable", "--shared=uploads/", "--name=web-1", server=server)
+    outputs.run("deploy", "default", work / "web", "--once", "--shared=uploads/", "--name=web-1", server=server)
     outputs.run("rollout wait", "stable", "--count=1", server=server)
     outputs.run("rollout status", "--all", server=server)
     outputs.run("rollout wait", "stable", "--all", "--timeout=0s", server=server, code=1)
-    failing = ("--atomic", "--name=web-2", "--rollback-on-failure", '--exec=test ! -e "$STREAMDIFF_TREE/new"')
-    run("pull", work / "failing", "--at=v1", *failing, server=server)
-    outputs.run("pull", work / "failing", "--at=v2", *failing, server=server, code=1)
+    failing = ("default", work / "failing", "--name=web-2", '--exec=test ! -e "$STREAMDIFF_TREE/new"')
+    run("deploy", *failing, "--at=v1", server=server)
+    outputs.run("deploy", *failing, "--at=v2", server=server, code=1)
     outputs.run("rollout status", "--all", server=server)
     outputs.run("rollout retry", "web-2", "absent", server=server, code=1)
     outputs.run("rollout forget", "web-2", "absent", server=server, code=1)
+
+
+def _revert(outputs: Outputs, site: Path, work: Path) -> None:
+    """It needs a keyspace without the channel stable."""
+    with Server(work / "unreleased") as server:
+        for source in (work / "first", site):
+            run("push", source, "--atomic", server=server)
+        outputs.run("version revert", "v1", "--message=undo", server=server)
 
 
 def _bases(outputs: Outputs, work: Path) -> None:

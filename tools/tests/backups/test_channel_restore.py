@@ -82,7 +82,7 @@ def test_a_dropped_keyspace_returns_with_its_channels(server, tmp_path, kind):
 
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
-def test_withdrawn_content_returns_only_by_its_number_and_a_rollback_undoes_that(server, tmp_path, is_forgotten):
+def test_withdrawn_content_returns_only_if_allowed_and_a_rollback_undoes_that(server, tmp_path, is_forgotten):
     for name in ("good", "bad"):
         publish(server, tmp_path, files(name))
     backup = back_up(server, tmp_path, "export")
@@ -91,10 +91,11 @@ def test_withdrawn_content_returns_only_by_its_number_and_a_rollback_undoes_that
     if is_forgotten:
         run("version", "keep", 1, "--keyspace=app", server=server)
         run("get", "page", "--in=app", "--at=v2", server=server, codes=(1,))
-    assert "--if-version v2" in run("restore", backup, "app", server=server, codes=(5,)).stderr
-    assert "has v2 on stable" in run("restore", backup, "app", "--if-version=v1", server=server, codes=(5,)).stderr
+    assert "--allow withdrawn" in run("restore", backup, "app", server=server, codes=(5,)).stderr
+    for flag in ("--if-version=v2", "--allow=empty"):
+        run("restore", backup, "app", flag, server=server, codes=(64,))
     assert page(server) == "fixed"
-    assert "Undo: streamdiff rollback app" in run("restore", backup, "app", "--if-version=v2", server=server).stdout
+    assert "Undo: streamdiff rollback app" in run("restore", backup, "app", "--allow=withdrawn", server=server).stdout
     assert (page(server), channels(server)["stable"]) == ("bad", 4)
     run("rollback", "app", server=server)
     assert page(server) == "fixed"

@@ -50,9 +50,9 @@ def test_a_tag_does_not_move_to_a_damaged_version_but_rolls_back_to_it(server, t
     run("version", "tag", "v2", "stable", "--move", server=server)
     rot(server, content("b"))
     assert '"model"' in run("version", "tag", "v1", "stable", "--move", server=server, codes=(3,)).stderr
-    rollback = run("version", "rollback", "stable", server=server)
+    rollback = run("rollback", "default", server=server)
     assert "to v1" in rollback.stdout and '"model"' in rollback.stderr
-    assert run("version", "tag", "v2", "stable", "--move", server=server).stderr == ""
+    assert run("version", "tag", "v2", "stable", "--move", "--allow=withdrawn", server=server).stderr == ""
 
 
 @pytest.mark.parametrize("pieces_in", ["packs", "blobs"])

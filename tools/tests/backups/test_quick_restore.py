@@ -60,16 +60,10 @@ def test_one_forgotten_file_returns_without_the_others(server, tmp_path, no_temp
 
 @pytest.mark.parametrize("has_channel", [True, False])
 def test_the_server_reverts_to_content_that_it_retains(server, tmp_path, no_temporary_space, has_channel):
-    flags = ["--tag=stable", "--move"] if has_channel else []
     for seed in (1, 2):
-        run(
-            "push",
-            write_tree(tmp_path / "source", large_site(seed)),
-            "--atomic",
-            "--keyspace=app",
-            *flags,
-            server=server,
-        )
+        source = write_tree(tmp_path / "source", large_site(seed))
+        words = ["publish", source, "app"] if has_channel else ["push", source, "--atomic", "--keyspace=app"]
+        run(*words, server=server)
         if seed == 1:
             index = create(server)
     no_temporary_space()

@@ -96,12 +96,13 @@ def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, t
         assert pulled(restored, tmp_path, "--at=@newest") == site("d")
         assert "no version" in run("pull", tmp_path / "no", f"--at=v{lost}", server=restored, codes=(1,)).stderr
         assert publish(restored, tmp_path, site("f")) == head + 1
-        run("version", "revert", "stable", server=restored)
-        assert pulled(restored, tmp_path, "--at=@newest") == site("a")
         run("version", "untag", "beta", server=restored)
         run("version", "keep", 1, server=restored)
         for tag, name in (("stable", "a"), ("canary", "d")):
             assert pulled(restored, tmp_path, f"--at={tag}") == site(name)
+        run("version", "untag", "stable", "--yes", server=restored)
+        run("version", "revert", "lts", server=restored)
+        assert pulled(restored, tmp_path, "--at=@newest") == site("a")
     run("check", "--data-dir", tmp_path / "all")
 
 

@@ -130,7 +130,8 @@ def test_a_version_that_is_withdrawn_during_its_copy_never_reaches_the_channel(s
 def test_after_a_kill_between_copy_and_move_the_next_run_only_moves(server, target, tmp_path):
     publish(server, tmp_path, "one")
     mirror(server, target)
-    index = run_json("push", release(tmp_path, "two"), "--tag=stable", "--move", server=server)["index"]
+    publish(server, tmp_path, "two")
+    index = observe(server)["applied"]
     # The target reports `channel_pending` (field 14) with the source's present index only after the copy.
     hold = Hold(at=bytes([0x08, index, 14 << 3, 1]), replies=True)
     with Proxy(target.address, hold) as proxy, BackgroundCommand(tmp_path, *mirror_command(server, proxy, *AT)):
@@ -145,7 +146,7 @@ def test_a_following_mirror_owns_the_channel_and_outlasts_its_removal(server, ta
         publish(server, tmp_path, name)
         mirror(server, target)
     with FollowingMirror(tmp_path, server, target, *AT) as running:
-        run("version", "rollback", "stable", server=target)
+        run("rollback", "default", "--no-wait", server=target)
         wait_until(lambda: moves(target) == [1, 2, 1, 2], 60, "the mirror to move the channel again")
         run("version", "untag", "stable", "--yes", server=server)
         wait_until(lambda: "was removed" in running.errors.read_text(), 60, "a warning")
@@ -193,11 +194,12 @@ def test_keys_follow_a_rollback_on_a_new_leader_and_a_plain_mirror_continues(ser
 
     push(1, "--tag=stable")
     with FollowingMirror(tmp_path, server, group, *AT):
-        push(2, "--tag=stable", "--move")
+        push(2)
+        run("version", "tag", "v2", "stable", "--move", server=server)
         wait_until(lambda: tags(group) == {"stable": 2}, 60, "the release")
         group.leader().kill()
         push(3)
-        run("version", "rollback", "stable", server=server)
+        run("rollback", "default", server=server)
         wait_until(lambda: tags(group) == {"stable": 1}, 60, "the rollback")
     run(*mirror_command(server, group, "--at=@newest"))
     assert (run("get", "a", "--at=@newest", server=group).stdout, tags(group)) == ("3", {"stable": 1})

@@ -28,13 +28,15 @@ def narrow(tmp_path):
 def test_followers_without_patches_queue_and_none_fails(tmp_path, narrow):
     contents = random.Random(1)
     source = write_tree(tmp_path / "source", {str(number): contents.randbytes(4000) for number in range(20)})
-    publish = ("push", source, "--atomic", "--tag", "stable", "--move")
+    publish = ("publish", source, "default", "--no-wait")
     run(*publish, server=narrow)
     with contextlib.ExitStack() as stack:
         followers = []
         for number in range(FOLLOWERS):
-            flags = ["--atomic", "--follow", "--json", "--delta=never", *(["--at", "stable"] if number % 2 else [])]
-            command = BackgroundCommand(tmp_path, "pull", tmp_path / f"copy-{number}", *flags, server=narrow)
+            flags = ["--json", "--delta=never", *([] if number % 2 else ["--or-newest"])]
+            command = BackgroundCommand(
+                tmp_path, "deploy", "default", tmp_path / f"copy-{number}", *flags, server=narrow
+            )
             followers.append(stack.enter_context(command))
         for follower in followers:
             follower.wait_until(follower.lines, "the first round")

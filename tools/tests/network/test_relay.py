@@ -44,13 +44,15 @@ def test_every_kind_of_command_works_through_one_follower(group, outside, tmp_pa
         def command(line, codes=(0,)):
             return outside(run, *line.split(), server=door, codes=codes).stdout
 
-        command(f"push {source} --atomic --tag stable --move")
+        command(f"publish {source} default:canary")
         (source / "page").write_text("2")
         for line in (
-            f"push {source} --tag stable --move",
-            "version rollback stable",
+            f"push {source}",
             "version revert v1",
+            "version tag v1 stable",
             "version tag v2 stable --move --if-version v1",
+            "rollback default",
+            "rollback default --to v2",
             "version keep 5",
             f"pull {tmp_path}/copy --at stable",
             "put k v --ttl 1h --keyspace keys",

@@ -51,15 +51,15 @@ def test_a_pull_whose_chunks_take_long_is_not_idle(tmp_path):
 @pytest.mark.parametrize("flags", [(), ("--exclude", "*.log")], ids=["whole", "excluding"])
 def test_patches_and_kept_trees_need_no_slot(tmp_path, flags):
     source = write_tree(tmp_path / "source", {"same": random.Random(1).randbytes(100_000)})
-    pull = ("pull", tmp_path / "dest", "--atomic", *flags, "--at")
+    deploy = ("deploy", "default", tmp_path / "dest", *flags, "--at")
     with Server(tmp_path / "data", "--max-transfers", "1") as server:
         for version in (b"v1", b"v2"):
             run("push", write_tree(source, {"version": version, "a.log": version}), "--atomic", server=server)
-        run(*pull, "v1", server=server)
+        run(*deploy, "v1", server=server)
         before = queued(server)
         with HeldSlot(server):
             for version in ("v2", "v1", "v1"):
-                run(*pull, version, server=server)
+                run(*deploy, version, server=server)
                 assert (tmp_path / "dest/current/version").read_text() == version
             assert status(server)["sessions"] and queued(server) == before
 

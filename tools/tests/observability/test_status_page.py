@@ -156,12 +156,12 @@ def test_empty_states_name_the_next_commands(browser, tmp_path):
 
 def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, tmp_path):
     with Server(tmp_path / "data", *HTTP_FLAGS) as server, opened(browser, server) as (page, problems):
-        site = Site(tmp_path, server)
-        site.publish("--tag", "stable", "--message", "First")
-        site.publish("--tag", "stable", "--move", "--message", MARKUP + "W" * 900)
-        site.pull("good", "--at", "stable")
-        pull = ("pull", tmp_path / "<i>", "--atomic", "--at", "stable", "--name", MARKUP + "W" * 100)
-        run(*pull, "--check", "false", server=server, codes=(1,))
+        for content, message in ((b"1", "First"), (b"2", MARKUP + "W" * 900)):
+            source = write_tree(tmp_path / "source", {"page": content})
+            run("publish", source, "default", "--message", message, server=server)
+        run("deploy", "default", tmp_path / "good", "--once", "--name=good", server=server)
+        deploy = ("deploy", "default", tmp_path / "<i>", "--once", "--name", MARKUP + "W" * 100)
+        run(*deploy, "--check", "false", server=server, codes=(1,))
         channel = page.locator(".channel")
         expect(page.locator("h2")).to_have_text(["Rollout", "Versions", "Server"])
         expect(channel).to_contain_text(f"defaultstablev2{MARKUP}")
@@ -173,10 +173,10 @@ def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, t
         assert page.locator("img, i").count() == 0
         expect(page.locator("h1.warning")).to_have_text("1 machine has failed on default:stable.")
         assert_fits_a_phone(page)
-        run(*pull, server=server)
+        run(*deploy, server=server)
         expect(page.locator("h1.ok")).to_contain_text("2 machines are up to date")
         expect(page.locator("#attention")).to_have_count(0)
-        run("version", "rollback", "stable", server=server)
+        run("rollback", "default", "--no-wait", server=server)
         expect(channel).to_have_text(re.compile("v1First.*Rolled back from v2.*2 behind"))
         expect(page.locator(".reason").first).to_contain_text("does not follow")
         assert problems == []
@@ -237,8 +237,8 @@ def publish_large(server, work):
 def test_a_download_over_a_slow_link_has_a_name_and_a_steady_rate(browser, tmp_path):
     with Server(tmp_path / "data", *HTTP_FLAGS) as server, Proxy(server.port, rate=100_000) as link:
         publish_large(server, tmp_path)
-        pull = ("pull", tmp_path / "copy", "--atomic", "--follow", "--name", MARKUP)
-        with opened(browser, server) as (page, problems), BackgroundCommand(tmp_path, *pull, server=link):
+        deploy = ("deploy", "default", tmp_path / "copy", "--or-newest", "--name", MARKUP)
+        with opened(browser, server) as (page, problems), BackgroundCommand(tmp_path, *deploy, server=link):
             expect(page.locator("article .name")).to_have_text(MARKUP)
             throughput = page.locator("article figure b").first
             expect(throughput).to_contain_text("kB/s")

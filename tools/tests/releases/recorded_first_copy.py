@@ -28,8 +28,8 @@ def publish(work, server):
     run("publish", source, "site", server=server)
 
 
-def pull(dest):
-    return ("pull", dest, "--atomic", "--at=stable", "--keyspace=site")
+def deploy(dest):
+    return ("deploy", "site", dest, "--once")
 
 
 def saved_bytes(work):
@@ -40,9 +40,9 @@ def record(folder, work):
     with Server(work / "data") as server:
         publish(work, server)
         for name in ("first", "second"):
-            run(*pull(work / name), server=server)
+            run(*deploy(work / name), server=server)
         wait_until(lambda: observe(server)["counters"]["patches_encoded"], 90, "the first copy")
-        Link(work, server.address).kill(300_000, *pull(work / "dest"), once=lambda: saved_bytes(work) > 100_000)
+        Link(work, server.address).kill(300_000, *deploy(work / "dest"), once=lambda: saved_bytes(work) > 100_000)
     pack(folder / ARCHIVE, work, "dest")
 
 
@@ -52,8 +52,8 @@ def first_copy_continues(work):
     with Server(work / "data") as server:
         publish(work, server)
         link = Link(work, server.address)
-        resumed = link.run(*pull(work / "dest"))
-        whole = link.run(*pull(work / "new"))
+        resumed = link.run(*deploy(work / "dest"))
+        whole = link.run(*deploy(work / "new"))
     assert resumed.summary["patches"] == whole.summary["patches"] == 1
     is_equal = read_tree(work / "dest/current") == files()
     assert is_equal and saved_bytes(work) == 0

@@ -7,7 +7,7 @@ from recordings import century_ahead, pack
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
 ARCHIVE = "fleet.tar.xz"
-FLAGS = ["--unattended", "--rollback-on-failure", "--name=web"]
+FLAGS = ["--name=web"]
 NO_PREFILL = {"STREAMDIFF_LOG_PREFILL": "off"}
 
 
@@ -50,7 +50,7 @@ def record_reports(work):
         with Machine(work / "reporter", server) as machine:
             machine.flags += FLAGS
             machine.deploy(1)
-            run("pull", work / "single", "--atomic", "--at=stable", "--name=single", server=server)
+            run("deploy", "default", work / "single", "--once", "--name=single", server=server)
             machine.mark("fail-exec-2")
             machine.deploy(2)
             wait_until(lambda: reports(server) == {"web": (1, 2), "single": (1, None)}, 60, "the reports")
@@ -67,6 +67,7 @@ def history_in_packs(work):
     assert run_json("check", "--data-dir", work / "data")["sound"]
     with Server(work / "data") as server:
         assert history_bytes(server) > 0
+        run("version", "untag", "stable", "--yes", server=server)
         assert run_json("version", "revert", "v1", server=server)["version"] == 4
         run("compact", server=server)
         for version, number in enumerate((1, 2, 3, 1), 1):

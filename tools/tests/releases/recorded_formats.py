@@ -79,7 +79,7 @@ def moved_tags(server, work):
         assert [(each["from"], each["to"], each["rollback"], each["message"]) for each in moves] == expected
         versions = run_json("version", "log", *flags, server=server)["versions"]
         assert [each["version"] for each in versions] == [4, 3, 1]
-        run("version", "rollback", "stable", *flags, server=server)
+        run("rollback", name, "--no-wait", server=server)
         assert run("get", "number", "--at", "stable", *flags, server=server).stdout == "1"
 
 

@@ -263,7 +263,8 @@ def continue_versions_and_deadline(group, recorded, work):
     run("pull", work / "site", "--keyspace=site", "--at=stable", server=group)
     same_tree(work / "stable", work / "site")
     assert run("get", "docs/text.txt", "--keyspace=site", "--at=@newest", server=group).stdout == "second\n"
-    assert run_json("version", "revert", "stable", "--keyspace=site", server=group)["version"] == 3
+    run("version", "untag", "stable", "--yes", "--keyspace=site", server=group)
+    assert run_json("version", "revert", "v1", "--keyspace=site", server=group)["version"] == 3
     run("verify", work / "stable", "--keyspace=site", "--at=v3", server=group)
     run("expire", "session", "1ms", "--keyspace=expiring", server=group)
     eventually("get", "session", "--keyspace=expiring", server=group, codes=(1,))

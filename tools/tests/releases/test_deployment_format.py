@@ -13,14 +13,11 @@ from deployed_machine import Machine, release
 from file_trees import read_tree
 from streamdiff_tools import ROOT, Server, run, scratch
 
-FLAGS = ["--unattended", "--rollback-on-failure"]
-
 
 def record(archive, work):
     """The machine has gone back from release 3 to 2, and the backup has release 1."""
     with Server(work / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}) as server:
         with Machine(work, server) as machine:
-            machine.flags += FLAGS
             machine.deploy(1)
             run("snapshot", "export", work / "backup", server=server)
             machine.deploy(2)
@@ -37,7 +34,6 @@ def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tr
     archive = ROOT / f"Tests/Fixtures/deployment-{number}/data.tar.xz"
     subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
     with Server(tmp_path / "data") as server, Machine(tmp_path, server) as machine:
-        machine.flags += FLAGS
         machine.sync()
         machine.says("switched back to v2")
         server.kill()

@@ -191,8 +191,8 @@ def test_a_follower_notices_a_head_whose_etag_has_not_changed(fleet, bucket):
     fleet.publish("one")
     with FaultyProxy(bucket.server.port) as web:
         web.arm(lambda request: Reply(304) if "If-None-Match" in request.headers else None)
-        source = ("--repo", f"{web.url}/{bucket.name}/app", f"--trust={fleet.key}.pub", "--at=stable")
-        machine = fleet.start("pull", fleet.work / "web", "--atomic", "--follow", "--interval=50ms", *source)
+        source = ("--from", f"{web.url}/{bucket.name}/app", f"--trust={fleet.key}.pub")
+        machine = fleet.start("deploy", "app", fleet.work / "web", "--interval=50ms", *source)
         machine.wait_until(lambda: web.faults and fleet.live("web") == "one", "a conditional poll")
         fleet.publish("two")
         machine.wait_until(lambda: fleet.live("web") == "two", "the next version")

@@ -11,10 +11,9 @@ from file_trees import read_tree
 from object_stores import Nginx
 from proxy_faults import Hold
 from published_repository import PublishedRepository
-from streamdiff_tools import run_json
+from streamdiff_tools import run, run_json
 from tcp_proxy import Fault, Proxy
 
-FOLLOW = ["--atomic", "--at", "stable", "--follow", "--unattended", "--interval", "1s", "--json"]
 SIZE = 1_200_000
 NOISE = {"program": random.Random(1).randbytes(SIZE)}
 # The index of these files is larger than their content.
@@ -50,26 +49,29 @@ class Device:
         self.repo = repo
         self.link = link
         self.dest = repo.work / "dest"
-        self.reading = ["--repo", url, *repo.reading[2:]]
+        self.copying = ["pull", self.dest, "--repo", url, *repo.reading[2:]]
+        self.deploying = ["deploy", "default", self.dest, "--from", url, *repo.reading[2:]]
 
     def publish(self, files):
-        self.repo.push(files, "--tag", "stable", "--move")
+        version = self.repo.push(files)["version"]
+        run("repo", "tag", self.repo.url, f"v{version}", "stable", "--move", *self.repo.writing)
 
     def prepare(self, subject):
         """Publishes a version of which the device mainly has to fetch `subject`, and returns its files."""
         if subject == "patch":
             self.publish(program(1))
-            self.pull("--atomic", "--at", "stable")
+            run(*self.deploying, "--once")
         files = {"patch": program(2), "blocks": NOISE, "index": TINY}[subject]
         self.publish(files)
         self.link.carried = 0
         return files
 
-    def pull(self, *flags):
-        return run_json("pull", self.dest, *self.reading, *flags)
+    def pull(self):
+        return run_json(*self.copying)
 
-    def start(self, flags=FOLLOW):
-        return BackgroundCommand(self.repo.work, "pull", self.dest, *self.reading, *flags)
+    def start(self, in_place=False):
+        words = self.copying if in_place else [*self.deploying, "--interval=1s", "--json"]
+        return BackgroundCommand(self.repo.work, *words)
 
     def saved(self):
         folders = self.dest / ".streamdiff-atomic", self.repo.work / "cache/indexes"
@@ -78,10 +80,10 @@ class Device:
     def saved_bytes(self):
         return sum(path.stat().st_size for path in self.saved())
 
-    def kill_after(self, size, flags=FOLLOW):
+    def kill_after(self, size, in_place=False):
         hold = Hold(size, replies=True)
         self.link.faults = [hold]
-        with self.start(flags) as command:
+        with self.start(in_place) as command:
             command.wait_until(lambda: hold.is_holding and self.saved_bytes() > 0.8 * size, "saved bytes")
         hold.cut()
 
@@ -142,7 +144,7 @@ def test_a_killed_follower_continues(device, subject):
 def test_a_pull_in_place_continues_from_the_cache(device, tmp_path, monkeypatch):
     files = device.prepare("blocks")
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path / "cache"))
-    device.kill_after(SIZE * 3 // 4, flags=[])
+    device.kill_after(SIZE * 3 // 4, in_place=True)
     assert device.pull()["bytes_received"] < SIZE / 2
     assert read_tree(device.dest) == files and not device.saved()
 

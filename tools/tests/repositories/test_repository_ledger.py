@@ -81,7 +81,7 @@ def test_the_review_refuses_before_the_head_changes(fleet):
 def test_a_reader_that_names_no_version_gets_stable_or_nothing(fleet):
     withdraw(fleet)
     assert (pulled(fleet), pulled(fleet, "--at=@newest")) == ("good", "bad")
-    run("pull", fleet.work / "web", "--atomic", "--repo", fleet.url)
+    run("deploy", "app", fleet.work / "web", "--once", "--or-newest", "--from", fleet.url)
     assert fleet.live("web") == "good"
     assert "--yes" in maintain(fleet, "untag", "stable", code=5).stderr
     maintain(fleet, "untag", "stable", "--yes")
@@ -91,7 +91,7 @@ def test_a_reader_that_names_no_version_gets_stable_or_nothing(fleet):
 
 def test_a_follower_changes_to_stable_and_waits_when_it_is_gone(fleet):
     fleet.publish("preview", to="app:canary")
-    machine = fleet.start("pull", fleet.work / "web", "--atomic", "--follow", "--interval=50ms", "--repo", fleet.url)
+    machine = fleet.start("deploy", "app", fleet.work / "web", "--or-newest", "--interval=50ms", "--from", fleet.url)
     machine.wait_until(lambda: fleet.live("web") == "preview", "the newest version")
     fleet.publish("good")
     fleet.publish("bad")

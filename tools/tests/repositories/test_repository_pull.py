@@ -271,32 +271,40 @@ def test_follow_adds_up_the_deletions_of_its_rounds(repo, dest):
     assert read_tree(dest) == dict(files[:16])
 
 
-def test_atomic_switches_trees_and_runs_its_command(repo, dest, tmp_path):
-    flags = ["--atomic", "--keep", "1", "--exec", f"echo $STREAMDIFF_VERSION >> {tmp_path}/switches"]
+def deployment(repo, dest):
+    return ("deploy", "default", dest, "--or-newest", "--from", *repo.reading[1:])
+
+
+def deploy_once(repo, dest, *flags, code=0):
+    return run_json(*deployment(repo, dest), "--once", *flags, codes=(code,))
+
+
+def test_a_deployment_switches_trees_and_runs_its_command(repo, dest, tmp_path):
+    flags = ["--keep", "1", "--exec", f"echo $STREAMDIFF_VERSION >> {tmp_path}/switches"]
     for number in (1, 2):
         repo.push(release(number))
-        result = repo.pull(dest, *flags)
+        result = deploy_once(repo, dest, *flags)
         assert (result["switched"], result["patches"]) == (True, number - 1)
         assert read_tree(dest / "current") == release(number)
     repo.forget_indexes()
-    result = repo.pull(dest, *flags)
+    result = deploy_once(repo, dest, *flags)
     assert (result["switched"], result["requests"]) == (False, 2)
     assert (tmp_path / "switches").read_text() == "1\n2\n"
     assert len(os.listdir(dest / "trees")) == 1
 
 
-def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_path):
+def test_a_deployment_never_switches_to_an_unfinished_push(repo, dest, server, tmp_path):
     first, second = (write_release(tmp_path / f"release-{seed}", seed) for seed in (1, 2))
     run("push", first, server=server)
     repo.backup(server)
-    repo.pull(dest, "--atomic")
+    deploy_once(repo, dest)
     interrupt_push(second, server)
     repo.backup(server)
-    assert repo.pull(dest, "--atomic", code=5)["unfinished_push"] is True
+    assert deploy_once(repo, dest, code=5)["unfinished_push"] is True
     assert repo.pull(tmp_path / "plain", code=5)["unfinished_push"] is True
     assert repo.pull(tmp_path / "plain", "--accept-loss")["unfinished_push"] is True
 
-    with BackgroundCommand(tmp_path, "pull", dest, "--atomic", *repo.reading, *FOLLOW) as follower:
+    with BackgroundCommand(tmp_path, *deployment(repo, dest), "--interval=50ms", "--json") as follower:
         follower.wait_until(lambda: "unfinished push" in follower.stderr.read_text(), "the refusal")
         assert read_tree(dest / "current") == read_tree(first)
         run("push", second, server=server)

@@ -28,6 +28,10 @@ def change(repo, command, *arguments, codes=(0,)):
     return run("repo", command, repo.url, *arguments, *repo.writing, codes=codes)
 
 
+def release_to_stable(repo, files):
+    change(repo, "tag", f"v{repo.push(files)['version']}", "stable", "--move")
+
+
 def listed(repo):
     log = run_json("repo", "log", *repo.reading[1:])
     tags = {each["tag"]: (each["version"], each["previous"]) for each in log["tags"]}
@@ -42,7 +46,7 @@ def test_a_reader_follows_a_tag_forward_and_back(repo, tmp_path):
         follower.wait_for(1)
         repo.push(release(2))
         before = (repo.directory / "head").read_bytes()
-        repo.push(release(3), "--tag", "stable", "--move")
+        release_to_stable(repo, release(3))
         follower.wait_for(3)
         change(repo, "tag", "v1", "stable", "--move", "--if-version", "v3")
         follower.wait_for(1)
@@ -55,8 +59,10 @@ def test_a_reader_follows_a_tag_forward_and_back(repo, tmp_path):
 
 
 def test_a_prune_keeps_the_versions_of_a_tag(repo, tmp_path):
-    for number in range(1, 6):
-        repo.push(release(number), *(("--tag", "stable", "--move") if number < 4 else ()))
+    for number in (1, 2, 3):
+        release_to_stable(repo, release(number))
+    for number in (4, 5):
+        repo.push(release(number))
     assert "previous of tag stable" in change(repo, "prune", "--keep-last", 1, "--grace", "0s", "--repack").stdout
     assert listed(repo) == ([2, 3, 5], {"stable": (3, 2)})
     assert "has the tag stable" in change(repo, "prune", "--forget", "v3", codes=(5,)).stderr
@@ -73,7 +79,7 @@ def test_a_tag_that_is_taken_or_looks_like_a_date_publishes_nothing(repo, tmp_pa
     (tmp_path / "next/number").write_text("2")
     push = ("push", tmp_path / "next", "--repo", repo.url, *repo.writing, "--tag")
     for flags in ((), ("--dry-run",), ("--exclude", "*.log")):
-        assert "add --move" in run(*push, "stable", *flags, codes=(5,)).stderr
+        assert "`streamdiff repo tag` with --move" in run(*push, "stable", *flags, codes=(5,)).stderr
     assert "for a date" in run(*push, "2026-03-01", codes=(64,)).stderr
     assert "no tag other" in change(repo, "untag", "other", codes=(1,)).stderr
     assert "no tag other" in repo.refusal(tmp_path / "copy", "--at", "other", code=1)
@@ -99,8 +105,9 @@ def test_the_recorded_repository_opens(tmp_path):
 
 def record(work):
     repo = PublishedRepository(work)
-    for number in (1, 2, 3):
-        repo.push({"number": b"%d" % number}, *(("--tag", "stable", "--move") if number < 3 else ()))
+    for number in (b"1", b"2"):
+        release_to_stable(repo, {"number": number})
+    repo.push({"number": b"3"})
     FIXTURE.parent.mkdir(exist_ok=True)
     with tarfile.open(FIXTURE, "w:xz") as archive:
         for name in ("repository", "sign.key.pub"):

@@ -10,10 +10,8 @@ from file_trees import read_tree
 from local_files import write_tree
 from memory import MIB, anonymous
 from published_repository import PublishedRepository
-from streamdiff_tools import run
+from streamdiff_tools import run, run_json
 
-FOLLOW = ["--atomic", "--at", "stable", "--follow", "--unattended", "--interval", "1s", "--json"]
-TAG = ["--tag", "stable", "--move"]
 PLACES = ["TMPDIR", "HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "STREAMDIFF_CACHE_DIR"]
 READ_ONLY = ["env", *(f"{name}=/proc" for name in PLACES)]
 
@@ -35,18 +33,34 @@ def origin(request):
     return ["--repo", repo.url, *repo.writing], repo.reading
 
 
+def release(source, writing):
+    """Puts `source` on stable. `writing` holds the flags of a push."""
+    if writing[0] == "--server":
+        run("publish", source, "default", "--no-wait", *writing[:2])
+    else:
+        version = run_json("push", source, *writing)["version"]
+        run("repo", "tag", *writing[1:], f"v{version}", "stable", "--move")
+
+
+def start_machine(dest, reading, *flags):
+    """`reading` holds the flags of a pull."""
+    place = reading if reading[0] == "--server" else ["--from", *reading[1:]]
+    words = ("deploy", "default", dest, *place, "--interval=1s", "--json", *flags)
+    return BackgroundCommand(dest.parent, *words, prefix=READ_ONLY)
+
+
 @pytest.mark.main_rows("repository")
 def test_a_follower_needs_only_dest(origin, tmp_path):
     writing, reading = origin
     # Long names make an index that is too large to stay in memory.
     files = {random.Random(number).randbytes(120).hex(): b"%d" % number for number in range(2500)}
-    run("push", write_tree(tmp_path / "build", files), *writing, *TAG)
+    release(write_tree(tmp_path / "build", files), writing)
     dest = tmp_path / "app"
-    # With an exclusion, the pull reads the index before it creates DEST.
-    with BackgroundCommand(tmp_path, "pull", dest, *reading, *FOLLOW, "--exclude", "logs", prefix=READ_ONLY) as pod:
+    # With an exclusion, the machine reads the index before it creates DEST.
+    with start_machine(dest, reading, "--exclude", "logs") as pod:
         pod.wait_until(pod.lines, "the first version")
         update = {"program": random.Random(1).randbytes(2 * MIB)}
-        run("push", write_tree(tmp_path / "build", update), *writing, *TAG)
+        release(write_tree(tmp_path / "build", update), writing)
         pod.wait_until(lambda: pod.lines()[-1]["version"] == 2, "the update")
         assert "TMPDIR" not in pod.stderr.read_text()
     assert read_tree(dest / "current") == files | update
@@ -68,8 +82,9 @@ def test_a_file_of_lines_needs_only_its_directory(origin, tmp_path):
 def test_a_reader_takes_64_mib_and_gives_them_back(repo, tmp_path):
     noise = random.Random(1)
     program = bytearray(noise.randbytes(80_000_000))
-    repo.push({"program": bytes(program)}, *TAG)
-    with BackgroundCommand(tmp_path, "pull", tmp_path / "app", *repo.reading, *FOLLOW, prefix=READ_ONLY) as pod:
+    writing = ["--repo", repo.url, *repo.writing]
+    release(write_tree(tmp_path / "build", {"program": bytes(program)}), writing)
+    with start_machine(tmp_path / "app", repo.reading) as pod:
 
         def measure(version):
             samples = []
@@ -85,7 +100,7 @@ def test_a_reader_takes_64_mib_and_gives_them_back(repo, tmp_path):
         measure(1)
         for offset in range(0, len(program), 4000):
             program[offset : offset + 1000] = noise.randbytes(1000)
-        repo.push({"program": bytes(program)}, *TAG)
+        release(write_tree(tmp_path / "build", {"program": bytes(program)}), writing)
         measure(2)
         assert pod.lines()[-1]["patches"] == 1
     assert (tmp_path / "app/current/program").read_bytes() == program

@@ -118,7 +118,7 @@ def test_versions_mirrors_and_restores_keep_the_mode(server, tmp_path):
         write_tree(source, {"page": b"%d" % number}).chmod(bits)
         run("push", source, "--atomic", server=server)
     assert [copies.mode(server, f"--at=v{number}") for number in (1, 2, 3, 4)] == [0o755, 0o700, 0o755, 0o700]
-    run("pull", tmp_path / "deployed", "--atomic", server=server)
+    run("deploy", "default", tmp_path / "deployed", "--once", "--or-newest", server=server)
     assert (mode(tmp_path / "deployed"), mode(tmp_path / "deployed/current")) == (0o755, 0o755)
 
     run("snapshot", "export", tmp_path / "backup.sdx", server=server)

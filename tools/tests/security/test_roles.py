@@ -251,6 +251,7 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
         ("scoped", "reader", "scan"),
         ("writer", "operator", "member", "remove", "3"),
         ("writer", "operator", "compact"),
+        ("writer", "operator", "version", "tag", "v1", "stable", "--move", "--allow=withdrawn", "--keyspace=docs"),
         ("writer", "operator", "rollout", "retry"),
         ("scoped", "operator", "rollout", "retry", "--keyspace=docs"),
         ("writer", "operator", "verify", "--deep"),
@@ -258,8 +259,6 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
     ]:
         done = command(name, *arguments, code=5)
         assert f"needs the role {role}" in done.stdout + done.stderr
-    moving = ("push", source, "--keyspace=docs", "--atomic", "--tag=stable", "--move")
-    assert "because --move moves a tag" in command("writer", *moving, code=5).stderr
     refusal = command("writer", "publish", source, "docs", code=5).stderr
     assert "use the role operator" in refusal and "--move" not in refusal
     assert [each["root"] for each in secured.agreed()] == [each["root"] for each in before]

@@ -53,17 +53,19 @@ def test_every_change_records_the_name_of_its_certificate(request, secured, auth
         with outside.route_to(member.address) as door:
             return outside(run, *arguments, *authority[name].flags, server=door)
 
-    command("alice", "push", site, "--atomic", "--tag=stable", "--move")
+    keyspace = site.parent.name
+    command("alice", "publish", site, keyspace, "--no-wait")
     (site / "page").write_text("2")
     command("bob", "push", site)
     command("bob", "version", "tag", "v2", "stable", "--move")
-    command("alice", "version", "rollback", "stable")
-    command("alice", "version", "revert", "v1")
+    command("alice", "rollback", keyspace, "--no-wait")
     moves = [each["writer"] for each in run_json("version", "moves", "stable", server=secured)["moves"]]
+    command("alice", "version", "untag", "stable", "--yes")
+    command("alice", "version", "revert", "v1")
     for texts in (writers(secured), moves):
         assert [text.split()[0] for text in texts] == ["<alice>", "<bob>", "<alice>"]
     logged = secured.leader().log_text()
-    assert f"request by alice from 127.0.0.1: push --tag stable --move --keyspace {site.parent.name}" in logged
+    assert f"request by alice from 127.0.0.1: version tag v1 stable --move --keyspace {keyspace}" in logged
     assert "by bob from 127.0.0.1: push" not in logged
 
 

@@ -45,7 +45,7 @@ def test_the_short_help_fits_a_screen_and_names_every_flag(commands, name):
 
 
 def test_the_short_help_describes_channels_and_tls():
-    for name, own in [("push", {"--tag", "--move"}), ("pull", {"--check", "--unattended"})]:
+    for name, own in [("push", {"--atomic", "--tag"}), ("pull", {"--at", "--follow"})]:
         described = set(re.findall(r"^  (--[a-z-]+)", run(name, "--help").stdout, re.MULTILINE))
         assert own | {"--tls-cert", "--tls-key", "--tls-ca"} <= described
 
@@ -87,6 +87,7 @@ def test_commands_are_grouped_and_start_with_an_example(commands):
         ("rm key", "delete"),
         ("prune", "repo prune"),
         ("undo site", "rollback"),
+        ("version rollback stable", "rollback"),
         ("release ./site", "publish"),
         ("frobnicate", None),
     ],
@@ -114,9 +115,10 @@ def test_the_mistakes_of_a_first_deployment_get_advice(server, tmp_path):
     site.mkdir()
     (site / "index.html").write_text("Hello")
     run("push", site, "--atomic", "--keyspace=site", server=server)
-    for command in (["pull", web, "--atomic"], ["version", "log"], ["rollout", "status"]):
+    for command in (["pull", web], ["version", "log"], ["rollout", "status"]):
         assert "pass --keyspace" in run(*command, server=server, codes=(1,)).stderr
-    run("pull", web, "--atomic", "--keyspace=site", server=server)
+    deploy = ("deploy", "site", web, "--once")
+    assert "--or-newest" in run(*deploy, server=server, codes=(1,)).stderr
+    run(*deploy, "--or-newest", server=server)
     assert f"verify {web}/current" in run("verify", web, "--keyspace=site", server=server, codes=(3,)).stderr
-    assert "rollback NAME --to v1" in run("version", "rollback", "v1", codes=(64,)).stderr
     assert "invite --revoke LABEL" in run("revoke", codes=(64,)).stderr

@@ -1,5 +1,7 @@
 """The hints and warnings for mistakes of everyday use."""
 
+import os
+
 import pytest
 
 from background_command import BackgroundCommand
@@ -16,13 +18,19 @@ def site(tmp_path, server, monkeypatch):
     return write_tree(tmp_path / "site", {"index.html": b"index", "logs/today": b"log", "v1/site.css": b"css"})
 
 
+@pytest.fixture
+def name(server):
+    return os.environ["STREAMDIFF_KEYSPACE"]
+
+
 @pytest.mark.parametrize(
     ("typed", "hint"),
     [
         ("push x --delete --no-delete", "contradict"),
         ("pull x --delete --no-delete", "contradict"),
-        ("pull x --delete --atomic", "no effect"),
-        ("push x site", "--keyspace"),
+        ("pull x --atomic", "streamdiff deploy NAME DEST"),
+        ("push x --tag stable --move", "streamdiff publish SOURCE NAME"),
+        ("push x site more", "streamdiff push SOURCE NAME"),
         ("certs init x --valid-for 1y", "as in 365d"),
         ("push site example.com:7400", "--server example.com:7400"),
         ("pull [::1]:7400 site", "--server [::1]:7400"),
@@ -70,46 +78,52 @@ def test_paths_that_users_guess(server, site):
     assert "its target" in run("pull", site, "--path", "latest/site.css", *named, server=server, codes=(5,)).stderr
 
 
-def test_a_version_on_no_channel_is_pointed_out(server, site):
+def test_a_version_on_no_channel_is_pointed_out(server, site, name):
     def push(content, *flags):
         (site / "index.html").write_text(content)
         return run("push", site, "--atomic", *flags, server=server).stderr
 
-    assert push("1", "--tag=release-1") + push("2") + push("3", "--tag=live", "--move") + push("3") == ""
-    run("pull", "web", "--atomic", "--at=live", server=server)
+    assert push("1", "--tag=release-1") + push("2") + push("3") == ""
+    run("version", "tag", "v3", "live", "--move", server=server)
+    assert push("3") == ""
+    run("deploy", f"{name}:live", "web", "--once", server=server)
     assert run("rollout", "status", server=server).stderr == ""
     for said in (push("4", "--tag=release-4"), push("4")):
-        assert "v4 is on no channel" in said and "--tag live --move" in said
+        assert "v4 is on no channel" in said and "version tag v4 live --move" in said
     assert run_json("rollout", "status", server=server)["version_without_channel"] == 4
     suggested = run("rollout", "status", server=server).stderr.split("`")[1]
-    for command in (suggested.split()[1:], ["version", "rollback", "live"]):
+    for command in (suggested.split()[1:], ["rollback", f"{name}:live", "--no-wait"]):
         run(*command, server=server)
         assert run("rollout", "status", server=server).stderr == ""
-    assert push("5", "--tag=canary", "--move") == ""
+    (site / "index.html").write_text("5")
+    run("publish", site, f"{name}:canary", "--no-wait", server=server)
+    assert push("5") == ""
     run("version", "tag", "v1", "stable", server=server)
     assert "v5 is not on stable" in push("5")
 
 
-@pytest.mark.main_rows("flags1")
-@pytest.mark.parametrize("flags", [["--atomic"], []])
-def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, flags):
-    def pull(*more):
-        return run("pull", "web", *flags, *more, server=server, codes=(0, 1)).stderr
+@pytest.mark.main_rows("pull")
+@pytest.mark.parametrize("verb", ["deploy", "pull"])
+def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, name, verb):
+    once, following, default = (["--once"], [], ["--or-newest"]) if verb == "deploy" else ([], ["--follow"], [])
 
-    for tag in ("stable", "canary"):
-        run("push", site, "--atomic", "--tag", tag, "--move", server=server)
-    follow = ("pull", "web", *flags, "--at=stable", "--follow", "--json")
+    def pull(selection, *flags):
+        return run(verb, selection, "web", *once, *flags, server=server, codes=(0, 1)).stderr
+
+    for channel in ("stable", "canary"):
+        run("publish", site, f"{name}:{channel}", server=server)
+    follow = (verb, f"{name}:stable", "web", *following, "--json")
     with BackgroundCommand(tmp_path, *follow, server=server) as first:
         first.wait_until(first.lines, "the first round")
-    assert pull("--at=stable") == pull() == ""
-    for more in (["--at=missing"], ["--at=canary", "--dry-run"], ["--at=@newest"]):
+    assert pull(f"{name}:stable") == pull(name, *default) == ""
+    for more in ([f"{name}:missing"], [f"{name}:canary", "--dry-run"], [name, "--at=@newest"]):
         assert "web followed channel stable before" in pull(*more)
-    assert pull("--at=@newest") == ""
+    assert pull(name, "--at=@newest") == ""
 
 
 def test_an_unknown_keyspace_lists_the_closest_ones(server, site):
-    for name in [*"abcdefghij", "website"]:
-        run("put", "k", "v", "--keyspace", name, server=server)
+    for other in [*"abcdefghij", "website"]:
+        run("put", "k", "v", "--keyspace", other, server=server)
     for typed in ("pull web", "pull web --follow", "ls", "get k", "expire k 1h", "version log", "rollout status"):
         said = run(*typed.split(), "--keyspace=websit", server=server, codes=(1,)).stderr
         assert "no keyspace websit (available: website, a, b, c, d, e, f, g, h, i and " in said, typed
@@ -126,5 +140,4 @@ def test_deploy_advises_only_its_own_flags(tmp_path, server, site):
     assert "--exec-timeout needs" in deploy("web", "--exec-timeout=1s", code=64)
     mistyped = run("deploy", "advised:stabel", "web", "--once", server=server, codes=(1,)).stderr
     assert "`streamdiff version log advised" in mistyped
-    pull = ["pull", "web/current", "--atomic", "--keyspace=advised"]
-    assert "web with --atomic" in run(*pull, server=server, codes=(5,)).stderr
+    assert "must not change: deploy to " in run("pull", "advised", "web/current", server=server, codes=(5,)).stderr

@@ -29,7 +29,7 @@ def test_every_mentioned_command_parses():
         ("Run `rollback site v1`.", "`rollback` does not take v1"),
         ("Run `publish ./public`.", "`publish` needs more operands"),
         ("Run `version untag stable`.", "it names no keyspace"),
-        ("Run `version rollback stable`.", "it names no keyspace"),
+        ("Run `version moves stable`.", "it names no keyspace"),
         ("Run `version tag v6 stable --move`.", "it names no keyspace"),
     ],
 )

@@ -1,5 +1,6 @@
 """A command refuses a pattern that protects nothing by mistake, before it changes anything."""
 
+import os
 import re
 
 import pytest
@@ -40,11 +41,12 @@ def test_a_pull_keeps_what_the_pattern_was_meant_for(tmp_path, server, pattern):
 @pytest.mark.parametrize("pattern", ["www/uploads", "www/current/uploads", "current/uploads"])
 def test_a_deployment_keeps_its_tree(tmp_path, server, site, pattern):
     run("push", "site", "--atomic", server=server)
-    run("pull", "www", "--atomic", "--exclude", pattern, server=server)
+    deploy = ("deploy", os.environ["STREAMDIFF_KEYSPACE"], "www", "--once", "--or-newest", "--exclude", pattern)
+    run(*deploy, server=server)
     write_tree(tmp_path / "www/current", UPLOAD)
     write_tree(site, {"new.html": b"new"})
     run("push", "site", server=server)
-    assert correction("pull", "www", "--atomic", "--exclude", pattern, server=server) == "/uploads"
+    assert correction(*deploy, server=server) == "/uploads"
     assert not (tmp_path / "www/current/new.html").exists()
 
 

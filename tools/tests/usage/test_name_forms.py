@@ -140,13 +140,13 @@ def test_no_message_speaks_of_a_keyspace_that_nobody_has_named(server, home):
     typed(f"publish {write_tree(home / 'public', {'index': b'one'})} site {at}")
     typed(f"snapshot create {at}")
     lines = ["get key", "put key new --if-value old", "scan", "ls", "pull web", "pull web --follow", "verify public"]
-    lines += ["pull web --at @latest", "snapshot rollback @latest", "version rollback stable", "rollout status"]
+    lines += ["pull web --at @latest", "snapshot rollback @latest", "version moves stable", "rollout status"]
     for line in [*(f"{each} {at}" for each in lines), f"mirror --from {server.address} --to {server.address}"]:
         said = typed(line, None).stderr
         assert "names no keyspace" in said and "default" not in said, line
     assert "site" in follow_hint(typed(f"get key {at}", 1).stderr, "ls --keyspaces")
     typed(f"put key value {at}")
-    said = typed(f"version rollback stable {at}", 5).stderr
+    said = typed(f"version moves stable {at}", 5).stderr
     assert "--in NAME" in said and "default" not in said and "--atomic" not in said
 
 
@@ -155,7 +155,8 @@ def test_the_advice_of_a_server_works_as_printed(host, home, name):
     for text in (b"one", b"two"):
         command("publish", write_tree(home / "public", {"index": text}), "site")
     typed(f"version tag v1 launch {name}")
-    assert "removed the tag launch" in follow_hint(typed(f"version tag v2 launch {name}", 5).stderr, "version untag")
+    refusal = typed(f"version tag v2 launch {name}", 5).stderr
+    assert "moved tag launch" in follow_hint(refusal.replace("VERSION", "v2"), "version tag")
     assert "v2" in follow_hint(typed(f"get index --at v9 {name}", 1).stderr, "version log")
 
 

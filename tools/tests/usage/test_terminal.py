@@ -49,8 +49,8 @@ def fleet(tmp_path_factory):
         files = {"TLS_CERT": client.certificate, "TLS_KEY": client.key, "TLS_CA": client.ca}
         for name, value in {"SERVER": server.address, "KEYSPACE": KEYSPACE, **files}.items():
             patch.setenv(f"STREAMDIFF_{name}", str(value))
-        run("push", site, "--atomic", "--tag=stable", "--move", "--message", MESSAGE)
-        run("pull", "web", "--atomic", "--at=stable", "--name", MACHINE, "--check=false", codes=(1,))
+        run("publish", site, KEYSPACE, "--message", MESSAGE)
+        run("deploy", KEYSPACE, "web", "--once", "--name", MACHINE, "--check=false", codes=(1,))
         run("snapshot", "create")
         run("repo", "init", "repo")
         run("push", site, "--repo=repo", "--message", MESSAGE)
@@ -117,7 +117,7 @@ def test_bash_completes_paths_commands_and_flags(tmp_path, monkeypatch):
         "status --tls-ca=my\t\t": "status --tls-ca=my files/ca.crt",
         "serve --data-dir ~/pu\t": f"serve --data-dir {tmp_path}/home/public/",
         "snapshot export pu\t\t": "snapshot export public/index",
-        "version roll\t": "version rollback",
+        "version rev\t": "version revert",
         "verify pu\t site:canary --js\t": "verify public/ site:canary --json",
         "version diff site v1 v2 --js\t": "version diff site v1 v2 --json",
         "rollout retry --in site:canary --js\t": "rollout retry --in site:canary --json",
