@@ -265,7 +265,6 @@ struct Push: NamedCommand {
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     options.refusesGit = repository.repo != nil && repository.keys.reading.encryptKey == nil
-    if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     return options
   }
 
@@ -275,7 +274,7 @@ struct Push: NamedCommand {
   ) async throws -> PushResult {
     var options = try options(excluding: patterns, on: connection)
     options.trace = trace
-    options.afterScan = afterScan
+    let series = PushSeries(tally: flags.massDeletion.makeTally(), afterScan: afterScan)
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location =
       try followed.map { TransferLocation.external($0) }
@@ -289,11 +288,11 @@ struct Push: NamedCommand {
           location, to: flags.keyspace.name, options: options, for: purpose, observer: observer)
       }
       if let followed {
-        try await followed.follow({ try await round(options, .single, observer) }, onChange: report)
+        try await followed.follow({ try await round(options, .round(series), observer) }, onChange: report)
       }
       if flags.follow {
         let follower = PushFollower(
-          options: options, settleTime: flags.settle?.duration ?? .zero, observer: observer)
+          options: options, series: series, settleTime: flags.settle?.duration ?? .zero, observer: observer)
         try await follower.run(round, onChange: report)
       }
       return try await round(options, .single, observer)

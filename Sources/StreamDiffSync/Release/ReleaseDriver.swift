@@ -11,7 +11,6 @@ package struct ReleaseDriver {
   private let source: ReleaseSource?
   private let options: ReleaseOptions
   private let observer: any TransferObserver
-  private let review: SourceReview
   private var machine: ReleaseMachine
   private var record: ReleaseRecord = ReleaseRecord()
   /// The failure that ends the release, unless the machine recovers from it.
@@ -56,7 +55,6 @@ package struct ReleaseDriver {
     options.message = options.message.map { VersionNote.fitting(message: $0, warn: observer.warn) }
     self.options = options
     self.observer = observer
-    review = SourceReview(allowing: options.allowed, observer: observer)
     machine = ReleaseMachine(
       goal, on: channel, guardsDeletions: !options.deletesAnyway,
       allowsWithdrawn: options.allowed.contains(.withdrawn), batches: options.batches,
@@ -88,9 +86,8 @@ package struct ReleaseDriver {
 
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
     scanning.take()?.abandon()
-    record.findings = review.findings
     if let pushEnd { record.waitSeconds = pushEnd.duration(to: .now).seconds }
-    if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
+    if let update = record.pushed?.copyUpdate.take(), !Task.isCancelled { note(await update.run()) }
     record.undoBatch = machine.undoBatch
     record.waysOut = machine.waysOut
     record.strandedCanaries = machine.strandedCanaries
@@ -216,11 +213,12 @@ package struct ReleaseDriver {
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
     return ReleasePush(
-      source, for: machine.target, of: store, options: options, review: review, observer: observer)
+      source, for: machine.target, of: store, options: options, observer: observer)
   }
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {
     let push = scanning.take() ?? beginPush()
+    defer { record.findings = push.review.findings }
     let result = try await push.finish(against: baseline)
     let isDryRun = source?.isDryRun == true
     record.pushed = result
@@ -240,8 +238,8 @@ package struct ReleaseDriver {
   private mutating func wait(for stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
     -> ReleaseMachine.Event
   {
-    let updateCopy = record.pushed?.updateCopy.take()
-    async let copy = updateCopy?()
+    let update = record.pushed?.copyUpdate.take()
+    async let copy = update?.run()
     var result: Result<KeyspaceRollout.Outcome, ClientFailure>?
     if options.waits || goal == .canaries || stage.isHalted {
       do { result = .success(try await watchMachines(of: stage, goal)) } catch {
@@ -283,8 +281,8 @@ package struct ReleaseDriver {
     if isOwn, !exchange(&hasMoved, with: false) {
       observer.warn("watching \(name), which is already under way with its own flags")
     }
-    let updateCopy = record.pushed?.updateCopy.take()
-    async let copy = updateCopy?()
+    let update = record.pushed?.copyUpdate.take()
+    async let copy = update?.run()
     do {
       let last = try await watcher.end(of: rollout)
       note(await copy)

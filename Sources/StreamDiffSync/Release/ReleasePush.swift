@@ -3,18 +3,23 @@ import StreamDiffTransport
 
 /// The push of a release. It scans the source at once, but sends only after it has its baseline.
 final class ReleasePush: Sendable {
+  let review: SourceReview
+  private let records: EarlyRecords
   private let release: PendingRelease
   private let task: Task<PushResult, any Error>
 
   init(
     _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
-    review: SourceReview, observer: any TransferObserver
+    observer: any TransferObserver
   ) {
     let server = source.backup == nil ? channels.pushClient as? StreamDiffClient : nil
     let records = EarlyRecords(of: channels.keyspace, asking: server)
     if !PathText.isFile(source.path) { records.request([WalkSurvey.ignoreFile]) }
     if !PathText.isFile("\(source.path)/index.html") { records.request([SourceFacts.indexPage]) }
-    let release = PendingRelease(on: channel, reviewedBy: review, records: records)
+    let review = SourceReview(allowing: options.allowed, asking: records, observer: observer)
+    let release = PendingRelease(on: channel, reviewedBy: review)
+    self.records = records
+    self.review = review
     self.release = release
     task = Task {
       defer { records.abandon() }
@@ -39,6 +44,6 @@ final class ReleasePush: Sendable {
   /// Ends the push of a release that has failed before it. The error does not wait for files that are still being read.
   func abandon() {
     task.cancel()
-    release.records.abandon()
+    records.abandon()
   }
 }

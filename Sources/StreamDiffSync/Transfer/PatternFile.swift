@@ -22,7 +22,7 @@ package enum PatternFile {
   }
 
   static func ignoreFile(in directory: String) -> String {
-    directory + (directory.hasSuffix("/") ? "" : "/") + SourceFacts.ignoreFile
+    directory + (directory.hasSuffix("/") ? "" : "/") + ExcludeFile.ignoreFile
   }
 
   /// The patterns of a directory's ignore file.

@@ -43,6 +43,6 @@ struct RemovalConsent: ParsableArguments {
     let labels: [String] = status.machines.map { printable($0.held.report.label.utf8) }
     let subject = count == 1 ? "1 machine follows" : "\(count) machines follow"
     return
-      "\(subject) \(selection.name), and would get no more releases: \(ReleaseFinding.list(labels, of: count))"
+      "\(subject) \(selection.name), and would get no more releases: \(NameList.text(labels, of: count))"
   }
 }

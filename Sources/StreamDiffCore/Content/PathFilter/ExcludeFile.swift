@@ -5,6 +5,8 @@
 /// `Glob` lacks, or if it is most likely a mistake. A backslash makes the offending character literal.
 package enum ExcludeFile {
   package static let maximumBytes = 1 << 20
+  /// The file at the top of a source that names what a release leaves out.
+  package static let ignoreFile: String = ".streamdiffignore"
 
   private static let filterRules = [
     "include", "exclude", "merge", "dir-merge", "hide", "show", "protect", "risk", "syntax:",

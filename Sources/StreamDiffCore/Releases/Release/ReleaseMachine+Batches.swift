@@ -199,36 +199,3 @@ extension ReleaseMachine {
     return decide()
   }
 }
-
-extension ChannelPosition {
-  /// The version of the rollout, while the server retains it.
-  var candidate: VersionLog.Version? {
-    rollout.flatMap { find(.number(VersionNumber($0.content.version))) }
-  }
-
-  /// Whether the group has dropped a candidate, and all machines have returned. The channel needs attention until it moves, so
-  /// a release of its own content, as after a revert, gets a new version.
-  var hasFailedCandidate: Bool { rollout.map { $0.needsPerson && !$0.holdsMachines } ?? false }
-
-  /// The drop of a candidate with this content, which counts as a rollback until the channel moves.
-  func drop(of root: Digest) -> VersionLog.Move? {
-    guard let rollout, rollout.isDropped, rollout.content.root == root, let version else { return nil }
-    return rollout.drop(for: version)
-  }
-}
-
-extension BatchRollout {
-  /// The drop of the candidate as a move to the version that the channel names.
-  fileprivate func drop(for version: UInt64) -> VersionLog.Move {
-    var move = VersionLog.Move(from: content.version, to: version)
-    move.isRollback = true
-    if let halt, halt.cause == .rollback {
-      move.writer = halt.name
-      move.message = halt.detail
-    } else {
-      move.writer = "the server"
-      move.message = haltReason ?? ""
-    }
-    return move
-  }
-}

@@ -17,11 +17,6 @@ package struct FileModes: Sendable {
   package static func isClosed(directory mode: UInt16) -> Bool { mode & 0o001 == 0 }
   package static func isExecutable(_ mode: UInt16) -> Bool { mode & 0o111 != 0 }
 
-  /// The directories above a path, without the top one. Each ends in "/".
-  package static func directories(above path: [UInt8]) -> [[UInt8]] {
-    path.indices.dropLast().filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
-  }
-
   /// Takes the next directory or file in key order.
   package mutating func add(_ path: [UInt8], mode: UInt16, isDirectory: Bool) {
     let isHidden = closedDirectory.map { path.starts(with: $0) } == true
@@ -40,9 +35,4 @@ package struct FileModes: Sendable {
     let count = min(Self.sampleSize, privateFiles.count)
     return (0..<count).map { privateFiles[$0 * privateFiles.count / count] }
   }
-}
-
-extension [UInt8] {
-  /// The name in the path of a file.
-  var fileName: ArraySlice<UInt8> { self[(lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...] }
 }

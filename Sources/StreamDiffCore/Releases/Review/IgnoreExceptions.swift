@@ -29,7 +29,7 @@ package struct IgnoreExceptions: Sendable {
     let precise = exceptions.filter { $0.split(separator: "/").last?.contains("*") == false }
     let matchers = precise.compactMap { try? Exclusions([$0]) }
     return rest.filter { path in
-      !matchers.contains { $0.contains(path) && !$0.contains(path[..<path.fileName.startIndex]) }
+      !matchers.contains { $0.contains(path) && !$0.contains(path[..<BytePath(path).name.startIndex]) }
     }
   }
 

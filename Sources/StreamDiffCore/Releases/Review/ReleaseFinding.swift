@@ -42,10 +42,8 @@ package struct ReleaseFinding: Hashable, Sendable {
     }
   }
 
-  package static let maximumPaths: Int = 3
-
   package let kind: Kind
-  /// The first `maximumPaths` of the paths that it concerns.
+  /// The first `NameList.maximumPaths` of the paths that it concerns.
   package let paths: [[UInt8]]
   /// The number of those paths.
   package let count: Int
@@ -63,23 +61,10 @@ package struct ReleaseFinding: Hashable, Sendable {
   /// - Returns: `nil` if it concerns no file.
   init?(_ kind: Kind, paths: [[UInt8]], count: Int? = nil, message: (_ names: String) -> String) {
     self.kind = kind
-    self.paths = Array(paths.prefix(Self.maximumPaths))
+    self.paths = Array(paths.prefix(NameList.maximumPaths))
     self.count = count ?? paths.count
     guard self.count > 0 else { return nil }
-    self.message = message(Self.list(paths))
-  }
-
-  /// Names the first paths, and counts the others.
-  package static func list(_ paths: [[UInt8]]) -> String {
-    list(paths.prefix(maximumPaths).map { printable($0) }, of: paths.count)
-  }
-
-  /// Such as "a, b and c", or "a, b, c and 2 more".
-  package static func list(_ names: [String], of count: Int) -> String {
-    var items = names
-    if count > names.count { items.append("\(count - names.count) more") }
-    guard let last = items.popLast() else { return "" }
-    return items.isEmpty ? last : "\(items.joined(separator: ", ")) and \(last)"
+    self.message = message(NameList.text(paths))
   }
 
   /// One message with all findings, the lines to paste into the ignore file, and the flag.
@@ -89,7 +74,7 @@ package struct ReleaseFinding: Hashable, Sendable {
     var seen: Set<String> = []
     let exceptions = findings.flatMap(\.exceptions).filter { seen.insert($0).inserted }
     if !exceptions.isEmpty, exceptions.count <= room, !facts.isSingleFile {
-      let file = facts.source + (facts.source.hasSuffix("/") ? "" : "/") + SourceFacts.ignoreFile
+      let file = facts.source + (facts.source.hasSuffix("/") ? "" : "/") + ExcludeFile.ignoreFile
       lines.append("To ship these files, add these lines to \(file). To leave one out, omit its \"!\".")
       lines += exceptions
     }

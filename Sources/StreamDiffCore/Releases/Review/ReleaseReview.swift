@@ -62,11 +62,11 @@ package struct ReleaseReview: Sendable {
     guard let name = former?.version.name else { return nil }
     let paths = facts.keptBack.paths.filter { before($0) == nil }
     var finding = ReleaseFinding(.keptBack, paths: paths) {
-      "\(name) kept back \($0) by a pattern that this release lacks: restore its \(SourceFacts.ignoreFile), which a CI "
+      "\(name) kept back \($0) by a pattern that this release lacks: restore its \(ExcludeFile.ignoreFile), which a CI "
         + "artifact without hidden files drops, or repeat its --exclude"
     }
     finding?.exceptions = paths.map { path in
-      let directory = FileModes.directories(above: path).first { facts.keptBack.rules.contains($0) }
+      let directory = BytePath(path).parents.first { facts.keptBack.rules.contains($0) }
       return IgnoreExceptions.line(for: directory ?? path)
     }
     return finding
@@ -147,7 +147,7 @@ package struct ReleaseReview: Sendable {
     let estimate = facts.modes.privateFiles.count * lost.count / max(1, known.count)
     let remedy = "build with umask 022, or run \(chmod("a+rX")), which also opens the excluded files"
     if 2 * estimate > facts.modes.files {
-      let examples = Array(lost.prefix(ReleaseFinding.maximumPaths))
+      let examples = Array(lost.prefix(NameList.maximumPaths))
       return ReleaseFinding(.lostReadPermission, paths: examples, count: estimate) {
         "other users, such as a web server's, can no longer read most files, among them \($0): \(remedy)"
       }
@@ -206,7 +206,7 @@ package struct ReleaseReview: Sendable {
   // MARK: SQLite
 
   /// SQLite applies a log to any database of that name, so a checkpoint would damage one that has replaced the log's own.
-  private func finding(_ kind: ReleaseFinding.Kind, on databases: [SourceFacts.Database], _ place: String)
+  private func finding(_ kind: ReleaseFinding.Kind, on databases: [IncompleteDatabase], _ place: String)
     -> ReleaseFinding?
   {
     var remedy = "run `PRAGMA wal_checkpoint(TRUNCATE)` first, or publish a copy from `VACUUM INTO`"

@@ -2,30 +2,6 @@
 ///
 /// Names and sizes select the few files whose content is read, so the facts cost no pass over the data.
 package struct SourceFacts: Sendable {
-  /// A SQLite database whose file may not be a whole copy of it.
-  package struct Database: Sendable {
-    package enum Flaw: Sendable {
-      /// Its write-ahead log holds commits that the file lacks.
-      case lacksCommits
-      /// Its write-ahead log could not be judged.
-      case mayLackCommits
-      /// It has a hot journal, so the file may hold half a transaction.
-      case inTransaction
-    }
-
-    package let path: [UInt8]
-    package let flaw: Flaw
-    /// Whether the source includes the write-ahead log.
-    package var hasLog: Bool = false
-    /// Whether the log may belong to an earlier database of that name.
-    package var mayBeReplaced: Bool = false
-
-    package init(path: [UInt8], flaw: Flaw) {
-      self.path = path
-      self.flaw = flaw
-    }
-  }
-
   /// The files that the former version's patterns exclude.
   package struct KeptBack: Sendable {
     package var paths: [[UInt8]] = []
@@ -52,7 +28,6 @@ package struct SourceFacts: Sendable {
     case elsewhere
   }
 
-  package static let ignoreFile: String = ".streamdiffignore"
   package static let indexPage: [UInt8] = Array("index.html".utf8)
   /// The sizes of a Git LFS pointer without extensions, with either line ending.
   package static let pointerSizes: ClosedRange<UInt64> = 124...142
@@ -74,7 +49,7 @@ package struct SourceFacts: Sendable {
   package var isEmptyFirstRelease: Bool = false
   package var indexPage: IndexPage = .present
   package var pointers: [[UInt8]] = []
-  package var databases: [Database] = []
+  package var databases: [IncompleteDatabase] = []
   /// The known secrets that no line `!PATH` names.
   package var secrets: [[UInt8]] = []
   package var keptBack: KeptBack = KeptBack()
@@ -99,7 +74,7 @@ package struct SourceFacts: Sendable {
     let logs = databases.filter(\.hasLog).map { WriteAheadFile.log(of: $0.path) }
     let all: [(danger: Danger, paths: [[UInt8]])] = [
       (.secrets, secrets), (.ignored, misplacedRules.flatMap(\.paths)), (.lfsPointers, pointers),
-      (.unreadable, privateSuspects + privateSuspects.flatMap(FileModes.directories)),
+      (.unreadable, privateSuspects + privateSuspects.flatMap { BytePath($0).parents }),
       (.notExecutable, programs), (.links, inwardLinks + outwardLinks), (.databases, logs),
       (.openFiles, openFiles),
     ]
@@ -118,7 +93,7 @@ package struct SourceFacts: Sendable {
 
   /// Whether a file lies where programs do, at the top or in a directory such as `bin`, and has the name of one.
   package static func mayBeProgram(at path: [UInt8]) -> Bool {
-    let name = path.fileName
+    let name = BytePath(path).name
     let directory = path[..<name.startIndex]
     guard directory.isEmpty || programDirectories.contains(where: { directory.suffix($0.count) == $0[...] })
     else { return false }

@@ -52,7 +52,7 @@ final class EarlyPush: Sendable {
     // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
       push.isAtomic || push.ifRoot == .any && push.tag == nil && push.message == nil,
-      push.deletions != .none, purpose.follow == nil, push.afterScan == nil, push.base == nil
+      push.deletions != .none, purpose.series == nil, push.base == nil
     else { return nil }
     self.client = client
     self.accepts = accepts

@@ -73,8 +73,8 @@ struct IncompleteFiles {
   }
 
   private func refusal(of files: [HeldFile]) -> ClientFailure {
-    let problems = files.prefix(ReleaseFinding.maximumPaths).map { "\(printable($0.path)) \($0.reason)" }
-    let list = ReleaseFinding.list(problems, of: files.count)
+    let problems = files.prefix(NameList.maximumPaths).map { "\(printable($0.path)) \($0.reason)" }
+    let list = NameList.text(problems, of: files.count)
     return ClientFailure(.refused, "nothing was published, because \(list): \(HeldFile.remedy(for: files))")
       .caused(by: .source)
   }

@@ -36,7 +36,7 @@ struct PrivateFileCheck: Sendable {
     let argument = shellCommandLine([path.hasPrefix("-") ? "./" + path : path])
     throw ClientFailure(
       .refused,
-      "nothing was pushed, because \(SourceFacts.ignoreFile) names \(ReleaseFinding.list(named)): add --exclude-from "
+      "nothing was pushed, because \(ExcludeFile.ignoreFile) names \(NameList.text(named)): add --exclude-from "
         + "\(argument) to obey that file, or \(everything)")
   }
 }

@@ -264,10 +264,8 @@ struct PushBases: Sendable {
       let copy = await FileThreads.run {
         store.nextCopy(.automatic, for: channel, replacing: baseline, sentBytes: sentBytes)
       }
-      let comparison: BaseStore.Comparison = { [plan = attempt.log] in plan.replacedBytes(of: $0) }
-      result.updateCopy = {
-        await store.update(copy, to: source, early: early.result(), after: isPatched ? nil : comparison)
-      }
+      result.copyUpdate = CopyUpdate(
+        store: store, copy: copy, source: source, early: early, plan: isPatched ? nil : attempt.log)
     }
     guard options.keepsBase else { return }
     do {
@@ -293,6 +291,22 @@ struct PushBases: Sendable {
     let tree = source.location.file == nil ? source.location.path : nil
     return !PathText.exists(store.copy(.asked, for: channel).path)
       && options.cacheDirectory(outside: tree, excluding: .none) != nil
+  }
+}
+
+/// Brings the automatic copy of a source up to date after its push.
+struct CopyUpdate: Sendable {
+  fileprivate let store: BaseStore
+  fileprivate let copy: KeptBase
+  fileprivate let source: DirectorySource
+  fileprivate let early: EarlyCopy
+  /// What the comparison has found; `nil` after a patch.
+  fileprivate let plan: PlanSummary?
+
+  func run() async -> KeptBase.Report? {
+    var comparison: BaseStore.Comparison?
+    if let plan { comparison = { plan.replacedBytes(of: $0) } }
+    return await store.update(copy, to: source, early: early.result(), after: comparison)
   }
 }
 

@@ -159,7 +159,7 @@ struct PushDriver {
     }
     let hasBegun = early?.scanEnded(with: local) == true
     baseline = try await purpose.release?.baseline()
-    try await options.afterScan?()
+    try await purpose.series?.afterScan?()
     isRepeated = purpose.follow?.pushed?.isCurrent(local) == true
     if !isRepeated { purpose.follow?.pushed = nil }
     let continued = hasBegun && baseline?.hasVersion != true ? early : nil
@@ -172,7 +172,7 @@ struct PushDriver {
     do {
       try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
     } catch {
-      let refusal = await purpose.release?.review.refusal(ofOpen: local, options)
+      let refusal = await purpose.release?.reviewer.refusal(ofOpen: local, options)
       throw refusal ?? error
     }
     if let chosen = try await chosen {
@@ -225,22 +225,16 @@ struct PushDriver {
       guard options.isDryRun || attempt.local.unread.isEmpty else {
         throw ClientFailure(unpublished: attempt.local.unread)
       }
-      if baseline.admittedRoots?.contains(attempt.local.tree.root) == false {
-        progress.reviewRefusal = ClientFailure(
-          .refused, "nothing was published, because \(TagTable.Limit.heldVersions.problem)")
-      } else if let pending = purpose.release {
-        progress.reviewRefusal = try await pending.review.run(
-          attempt, after: baseline, in: versions, early: pending.records)
-        if let refusal = progress.reviewRefusal, !options.isDryRun {
-          throw await refusal.following(guardRefusal(of: attempt))
-        }
-      }
+      progress.reviewRefusal = try await purpose.release?.reviewer.refusal(
+        of: attempt, after: baseline, in: versions)
     } else if let tag = options.tag, !options.allowed.contains(.withdrawn) {
       let withdrawal = try await client.withdrawal(
         of: attempt.local.tree.root, from: tag, in: transfer.keyspace)
       progress.reviewRefusal = withdrawal.map { ClientFailure(.refused, $0.refusal) }
     }
-    if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
+    if let refusal = progress.reviewRefusal, !options.isDryRun {
+      throw await refusal.following(guardRefusal(of: attempt))
+    }
     if options.readsValuesFirst, sends, !attempt.hasBegun { try await attempt.readChangedValues(client) }
     let isDirectory = if case .directory = attempt.local { true } else { false }
     return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)

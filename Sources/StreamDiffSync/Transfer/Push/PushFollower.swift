@@ -25,14 +25,21 @@ package struct PushFollower: Sendable {
   private let settleTime: Duration
   private let observer: RoundObserver
   private let state: FollowState
+  private let series: PushSeries
   private var tree: WatchedTree { state.tree }
 
   /// - Parameter settleTime: a round waits until the source has been quiet for so long.
-  package init(options: PushOptions, settleTime: Duration, observer: any TransferObserver) {
+  package init(
+    options: PushOptions, series: PushSeries = PushSeries(), settleTime: Duration,
+    observer: any TransferObserver
+  ) {
     self.options = options
     self.settleTime = settleTime
     self.observer = RoundObserver(observer)
     state = FollowState(watching: WatchedTree(.source) { observer.warn($0) })
+    var series = series
+    series.follow = state
+    self.series = series
   }
 
   /// Runs until the task is cancelled. Once the source has been read, it waits for a source that is gone.
@@ -46,7 +53,7 @@ package struct PushFollower: Sendable {
       if settleTime > .zero { try await settle(round) }
       // A build that has emptied the source may still be filling it.
       if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) { throw Self.stillChanging }
-      let result = try await round(options, .round(state), observer)
+      let result = try await round(options, .round(series), observer)
       wasRefused = false
       observer.endRound()
       if state.pushed?.isRepeated == true { return .complete }
@@ -66,9 +73,9 @@ package struct PushFollower: Sendable {
   private func settle(_ round: Round) async throws {
     if tree.isArchive == nil {
       // The first scan starts the watch.
-      var scanOnly = options
+      var scanOnly = series
       scanOnly.afterScan = { throw Self.scanned }
-      do { _ = try await round(scanOnly, .round(state), observer) } catch
+      do { _ = try await round(options, .round(scanOnly), observer) } catch
         where error as? ClientFailure == Self.scanned
       {}
     }

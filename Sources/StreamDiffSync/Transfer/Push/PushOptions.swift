@@ -55,12 +55,6 @@ public struct PushOptions: Sendable {
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings.ofClient
   package var trace: AdaptationTrace?
-  /// Shared by the rounds of a continuous push. It counts only guarded deletions.
-  package var deletionTally: DeletionTally?
-  /// Called between each scan and its transfer. An error ends the push.
-  package var afterScan: (@Sendable () async throws -> Void)?
-  /// Shared by the rounds of a continuous push.
-  let history = AsyncCondition(HistoryWarnings())
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -123,8 +117,8 @@ public struct PushResult: Sendable {
   package internal(set) var keptBase: KeptBase.Report?
   /// The part of the summary's seconds that went into reading the source.
   package internal(set) var scanSeconds: Double = 0
-  /// Updates an automatic copy. A release calls it while it waits for the machines.
-  var updateCopy: (@Sendable () async -> KeptBase.Report?)?
+  /// The work that an automatic copy still needs. A release does it while it waits for the machines.
+  var copyUpdate: CopyUpdate?
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `held`, `differing` or `refusal` gives the reason.

@@ -13,7 +13,8 @@ struct PushTransfer {
   let bytecode: BytecodeCheck
   /// Whether the push deletes nothing only because its source is a pipe.
   let withholdsDeletions: Bool
-  private let follow: FollowState?
+  private let series: PushSeries?
+  private var follow: FollowState? { series?.follow }
   private let release: PendingRelease?
   private var isRelease: Bool { release != nil }
   /// The time of all scans so far, without their waits for the link.
@@ -30,9 +31,9 @@ struct PushTransfer {
     if withholdsDeletions { options.deletions = .none }
     self.options = options
     self.observer = observer
-    follow = purpose.follow
+    series = purpose.series
     release = purpose.release
-    bytecode = follow?.bytecode ?? BytecodeCheck()
+    bytecode = purpose.follow?.bytecode ?? BytecodeCheck()
   }
 
   /// - Parameter didCheck: gets the entries of a directory before they are read, once their names have passed.
@@ -120,11 +121,11 @@ struct PushTransfer {
 
   func warnOfHistory(after version: PublishedVersion?, _ client: any PushClient) async {
     guard let version else { return }
-    var history = options.history.withLock { $0 }
+    var history = series?.history.withLock { $0 } ?? HistoryWarnings()
     let warnings = await history.warnings(after: version, taggedAs: options.tag, now: .now) {
       await client.versionLog(of: keyspace)
     }
-    options.history.update { [history] in $0 = history }
+    series?.history.update { [history] in $0 = history }
     warnings.forEach(observer.warn)
   }
 
@@ -258,7 +259,7 @@ struct PushTransfer {
         }
         return
       }
-      if try release.review.survey(found, in: location, options, asking: release.records) { early?.abandon() }
+      if try release.reviewer.survey(found, in: location, options) { early?.abandon() }
       guard let file = found.first(where: { $0.bytes > PieceList.largestFileBytes }) else { return }
       throw ClientFailure(
         .refused,
@@ -270,7 +271,7 @@ struct PushTransfer {
     var session = SenderOptions(keyspace: keyspace, kind: kind)
     session.keepsFileOrder = true
     session.rules.deletions = options.deletions
-    session.rules.deletionTally = options.deletionTally
+    session.rules.deletionTally = series?.tally
     if isRelease { session.rules.succession = options.format == .file ? .releaseOfOneFile : .release }
     session.overwrites = options.overwrites
     session.keptBack = options.keptBack

@@ -39,7 +39,7 @@ package enum SecretFile {
     Rule(ending: ".kube/config", settings: ["client-key-data", "token", "password"]),
   ]
   private static let rulesByName: [ArraySlice<UInt8>: [Rule]] = Dictionary(grouping: rules) {
-    Array($0.ending.utf8).fileName
+    BytePath($0.ending).name
   }
   private static let settingsName: [UInt8] = Array(".env".utf8)
   /// These words mark a variant of `.env` as a template, or as encrypted.
@@ -52,7 +52,7 @@ package enum SecretFile {
   /// - Returns: `nil` if the path gives no reason to read the file.
   package static func sign(of path: [UInt8], size: UInt64) -> Sign? {
     guard size > 0 else { return nil }
-    let name = path.fileName
+    let name = BytePath(path).name
     if isSettingsFile(named: name) { return .name }
     if let rule = rule(for: path) { return rule.settings.isEmpty ? .name : .content }
     return size <= UInt64(maximumBytes) && isKeyName(name) ? .content : nil
@@ -62,7 +62,7 @@ package enum SecretFile {
   package static func holdsSecret(_ content: [UInt8], at path: [UInt8]) -> Bool {
     if isKey(content) { return true }
     if let rule = rule(for: path) { return rule.settings.contains { hasValue(for: $0, in: content) } }
-    let name = path.fileName
+    let name = BytePath(path).name
     guard isKeyName(name) else { return false }
     // Public keys and presentations end in `.key` too, so only the content counts for those.
     return PrivateKeyFile.holdsKey(content, named: ends(name, with: Array(".key".utf8)) ? [] : Array(name))
@@ -104,7 +104,7 @@ package enum SecretFile {
   }
 
   private static func rule(for path: [UInt8]) -> Rule? {
-    rulesByName[path.fileName]?.first { rule in
+    rulesByName[BytePath(path).name]?.first { rule in
       ends(([slash] + path)[...], with: [slash] + rule.ending.utf8)
     }
   }

@@ -6,7 +6,7 @@ import StreamDiffCore
 /// These signs are cheap, and so incomplete. A Git LFS pointer with extensions is too long to be examined, and a lost
 /// execute bit is noticed only at the top or in a `bin` directory, for a file that keeps its name.
 struct WalkSurvey {
-  static let ignoreFile: [UInt8] = Array(SourceFacts.ignoreFile.utf8)
+  static let ignoreFile: [UInt8] = Array(ExcludeFile.ignoreFile.utf8)
   /// The most files whose first bytes are read, to find programs among them.
   private static let examinedPrograms: Int = 64
 
@@ -70,7 +70,7 @@ struct WalkSurvey {
 
   /// The user may have put the ignore file beside a source that has none. Its patterns may then begin with the source's path.
   private func rulesOfWorkingDirectory() -> SourceFacts.MisplacedRules? {
-    let name = SourceFacts.ignoreFile
+    let name = ExcludeFile.ignoreFile
     guard location.file == nil, PathText.isFile(name), !PathText.exists("\(location.path)/\(name)") else {
       return nil
     }

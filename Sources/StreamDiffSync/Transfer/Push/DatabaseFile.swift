@@ -32,12 +32,12 @@ struct DatabaseFile {
 
   /// - Parameter name: its path in the source.
   /// - Returns: `nil` if the file is a whole copy of the database.
-  fileprivate func flawed(named name: [UInt8]) -> SourceFacts.Database? {
-    if hasHotJournal { return SourceFacts.Database(path: name, flaw: .inTransaction) }
+  fileprivate func flawed(named name: [UInt8]) -> IncompleteDatabase? {
+    if hasHotJournal { return IncompleteDatabase(path: name, flaw: .inTransaction) }
     guard let log = DatabaseLog(at: path + "-wal") else { return nil }
     let lacksCommits = log.hasCommits(missingFrom: file)
     guard lacksCommits != false else { return nil }
-    var database = SourceFacts.Database(
+    var database = IncompleteDatabase(
       path: name, flaw: lacksCommits == true ? .lacksCommits : .mayLackCommits)
     let changed = (try? file.status(path: path)).map { FileStamp($0).changed } ?? 0
     database.mayBeReplaced = !usesLog || changed > log.changed
@@ -47,10 +47,10 @@ struct DatabaseFile {
 
 extension DirectorySource {
   /// The SQLite databases whose files lack commits, or hold half a transaction. Blocks.
-  func incompleteDatabases() -> [SourceFacts.Database] {
+  func incompleteDatabases() -> [IncompleteDatabase] {
     // The log of any other database is in the source, or is excluded from it.
     let mayLieElsewhere = location.file != nil || location.copiedLinks != nil
-    var databases: [SourceFacts.Database] = []
+    var databases: [IncompleteDatabase] = []
     for entry in content.entries {
       guard let size = entry.file?.size, DatabaseFile.mayHaveSize(size) else { continue }
       let sideFiles = SQLiteLog.suffixes.lazy.map { entry.path + $0.utf8 }

@@ -71,7 +71,7 @@ struct FormerVersion {
     file.newSize = if case .link = after.content { before.size } else { after.size }
     file.hasSameContent = before.content == after.content
     file.isExecutable = before.size > 0 && FileModes.isExecutable(before.mode)
-    let directories = FileModes.directories(above: path).compactMap { known[$0]?.mode }
+    let directories = BytePath(path).parents.compactMap { known[$0]?.mode }
     file.isPrivate = FileModes.isPrivate(file: before.mode) || directories.contains(where: FileModes.isClosed)
     return file
   }

@@ -1,8 +1,8 @@
 import StreamDiffCore
 import Synchronization
 
-/// Runs the `ReleaseReview` for the pushes of one release, and keeps the latest findings.
-final class SourceReview: Sendable {
+/// Runs the `ReleaseReview` for one push, and keeps the latest findings.
+final class SourceReview: PushReviewer {
   private struct State {
     /// What the latest walk has shown.
     var facts: SourceFacts?
@@ -10,23 +10,20 @@ final class SourceReview: Sendable {
   }
 
   private let allowed: Set<Danger>
+  private let early: EarlyRecords
   private let observer: any TransferObserver
   private let state: Mutex<State> = Mutex(State())
 
-  init(allowing allowed: Set<Danger>, observer: any TransferObserver) {
+  init(allowing allowed: Set<Danger>, asking early: EarlyRecords, observer: any TransferObserver) {
     self.allowed = allowed
+    self.early = early
     self.observer = observer
   }
 
   var findings: [ReleaseFinding] { state.withLock(\.findings) }
 
-  /// Takes the walk of a scan, and asks for the records that `run` will need. Blocks.
-  /// - Returns: whether the source may have something that must not reach a server before `run`.
-  func survey(
-    _ found: [FoundEntry], in location: TreeLocation, _ options: PushOptions, asking early: EarlyRecords
-  )
-    throws -> Bool
-  {
+  /// Also asks for the records that the review will need.
+  func survey(_ found: [FoundEntry], in location: TreeLocation, _ options: PushOptions) throws -> Bool {
     var facts = try WalkSurvey(of: found, in: location).facts()
     facts.secrets = IgnoreExceptions(among: options.exclude).unnamed(among: facts.secrets)
     state.withLock { [facts] in $0.facts = facts }
@@ -34,11 +31,12 @@ final class SourceReview: Sendable {
     return !facts.secrets.isEmpty && !allowed.contains(.secrets)
   }
 
-  /// Reviews the source of an attempt.
-  /// - Returns: the refusal, if there is one.
-  func run(
-    _ attempt: PushAttempt, after baseline: Baseline, in versions: ReleaseVersions, early: EarlyRecords
-  ) async throws -> ClientFailure? {
+  func refusal(of attempt: PushAttempt, after baseline: Baseline, in versions: ReleaseVersions)
+    async throws -> ClientFailure?
+  {
+    guard baseline.admittedRoots?.contains(attempt.local.tree.root) != false else {
+      return ClientFailure(.refused, "nothing was published, because \(TagTable.Limit.heldVersions.problem)")
+    }
     if let withdrawal = baseline.withdrawals[attempt.local.tree.root] {
       state.withLock {
         $0.findings = [ReleaseFinding.withdrawal(message: withdrawal.refusal)].compactMap(\.self)
