@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from background_command import BackgroundCommand
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from published_repository import PublishedRepository
@@ -20,7 +20,7 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
 
     The former release runs `pull --atomic`, and this build `deploy`.
     """
-    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         former = ["pull", machine.dest, "--atomic", "--at=stable", "--rollback-on-failure", "--json"]
 
         def pull(binary: Path, code: int) -> Any:
@@ -130,7 +130,7 @@ def check_former_repository(work: Path, old: Path) -> None:
 
 def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
     """This build keeps what was added to the former release's tree. That release continues, and leaves it alone."""
-    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--keep=1", "--delete-anyway"]
         for number, binary in enumerate((old, new, old, new), start=1):
             machine.publish(release(1, SIZE) | {"number": b"%d" % number})
@@ -145,7 +145,7 @@ def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
 
 def check_previous_link(work: Path, old: Path, new: Path) -> None:
     """Each release keeps the link current in the other's DEST."""
-    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--keep=3"]
         link = machine.dest / ".streamdiff-previous"
 
@@ -166,7 +166,7 @@ def check_previous_link(work: Path, old: Path, new: Path) -> None:
 
 def check_kept_trees(work: Path, old: Path, new: Path) -> None:
     """Each release rolls back from the other's tree, and continues after the other's rollback with a patch."""
-    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--keep=3"]
 
         def deploy(binary: Path, number: int) -> None:

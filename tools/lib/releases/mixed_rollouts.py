@@ -7,7 +7,7 @@ from typing import Any
 
 from background_command import BackgroundCommand
 from channels import tags
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from retries import eventually
@@ -22,7 +22,7 @@ class Fleet(contextlib.ExitStack):
     def __init__(self, work: Path, server: Any, *binaries: Path) -> None:
         super().__init__()
         self.work, self.server = work, server
-        self.machines = [self.enter_context(DeployingMachine(work / f"web-{n}", server)) for n in (1, 2)]
+        self.machines = [self.enter_context(Machine(work / f"web-{n}", server)) for n in (1, 2)]
         eventually(*self.publication(1), server=server)
         for machine, binary in zip(self.machines, binaries, strict=True):
             machine.work.mkdir()
@@ -30,14 +30,14 @@ class Fleet(contextlib.ExitStack):
             self.start(machine, binary)
             await_report(machine, name=machine.work.name, state="current", takes_turns=True)
 
-    def start(self, machine: DeployingMachine, binary: Path) -> None:
+    def start(self, machine: Machine, binary: Path) -> None:
         command = BackgroundCommand(machine.work, *machine.arguments(), server=self.server, binary=binary)
         machine.pulls.append(machine.enter_context(command))
 
     def publication(self, number: int, *flags: str) -> tuple[object, ...]:
         return ("publish", write_tree(self.work / "source", release(number)), "default", "--timeout=90s", *flags)
 
-    def starts_of(self, number: int) -> list[DeployingMachine]:
+    def starts_of(self, number: int) -> list[Machine]:
         """The machines whose --exec has begun for that release."""
         return [machine for machine in self.machines if number in machine.ran("exec")]
 

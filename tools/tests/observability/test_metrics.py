@@ -8,7 +8,7 @@ from math import inf
 import pytest
 
 from certificates import Authority
-from deployed_machine import DeployingMachine
+from deployed_machine import Machine
 from manual_pages import MANUAL
 from migration_workload import migrate
 from mirrors import mirror_command
@@ -95,7 +95,7 @@ def test_a_rollout_in_batches_counts_as_halted_only_after_a_failure(tmp_path):
         expected[f'rollout_phase{{{channel},phase="{phase}"}}'] = 1
         machine.wait(lambda: expected.items() <= metrics(server).items(), f"the metrics {expected}")
 
-    with Server(tmp_path / "data", *HTTP_FLAGS) as server, DeployingMachine(tmp_path, server) as machine:
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, Machine(tmp_path, server) as machine:
         machine.flags += [f"--health=test ! -e {tmp_path}/sick"]
         machine.deploy(1)
         start_rollout(machine, 2, "--bake=1h")

@@ -14,7 +14,7 @@ from playwright.sync_api import expect, sync_playwright
 
 from background_command import BackgroundCommand
 from certificates import Authority
-from deployed_machine import DeployingMachine
+from deployed_machine import Machine
 from local_files import write_tree
 from monitoring import HTTP_FLAGS, fetch, http_address, page_status
 from replica_group import Group
@@ -183,7 +183,7 @@ def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, t
 
 
 def test_a_rollout_shows_its_batch_its_bake_and_why_it_has_halted(browser, tmp_path):
-    with Server(tmp_path / "data", *HTTP_FLAGS) as server, DeployingMachine(tmp_path, server) as machine:
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, Machine(tmp_path, server) as machine:
         machine.flags += ["--name", MARKUP + "W" * 100, f"--health=test ! -e {tmp_path}/sick-$STREAMDIFF_VERSION"]
         machine.deploy(1)
         start_rollout(machine, 2, "--bake=1h")

@@ -1,6 +1,6 @@
 """A release's DEST whose file `failures` has the rejection of the channel's version, while it tries a candidate."""
 
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from recordings import pack, without_reports
@@ -18,7 +18,7 @@ def failures(machine):
 def record(folder, work):
     """The machine has rejected the channel's v2, and bakes the candidate v3. Both processes are killed."""
     with Server(work / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}) as server:
-        with DeployingMachine(work, server) as machine:
+        with Machine(work, server) as machine:
             machine.deploy(1)
             machine.mark("fail-exec-2")
             assert machine.deploy(2)["rolled_back"]
@@ -33,7 +33,7 @@ def record(folder, work):
 
 def saved_rejection(work):
     """Version 2 would start now, so only the file keeps the machine from it."""
-    with Server(work / "data") as server, DeployingMachine(work, server) as machine:
+    with Server(work / "data") as server, Machine(work, server) as machine:
         assert read_tree(machine.current) == release(3) and failures(machine)
         run("rollback", "default", "--no-wait", server=server)
         machine.sync()

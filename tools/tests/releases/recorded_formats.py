@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from atomic_pushes import pulled
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from held_drafts import edition, scanned
 from local_files import write_tree
@@ -108,7 +108,7 @@ def rollouts_in_batches(server, work):
     trial = work / "dest/.streamdiff-atomic/trial"
     assert trial.read_bytes()
     start = datetime.now(UTC).replace(microsecond=0)
-    with DeployingMachine(work, server) as machine:
+    with Machine(work, server) as machine:
         machine.flags += ["--name=web", "--health=true"]
         machine.sync()
         machine.wait(lambda: not (trial.exists() and trial.read_bytes()), "the end of the trial")

@@ -7,7 +7,7 @@ import contextlib
 import shutil
 
 from channels import tags
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from recorded_failures import failures
@@ -24,7 +24,7 @@ def fleet(work):
     """Yields a server and three machines that have not started yet."""
     with contextlib.ExitStack() as running:
         server = running.enter_context(Server(work / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}))
-        machines = [running.enter_context(DeployingMachine(work / name, server)) for name in NAMES]
+        machines = [running.enter_context(Machine(work / name, server)) for name in NAMES]
         for machine in machines:
             machine.work.mkdir(exist_ok=True)
             machine.flags += ["--name", machine.work.name, "--health=true"]
@@ -107,7 +107,7 @@ def rollback_ends_the_halt(work):
 
 def saved_halt(work):
     """Without a server, an unhealthy machine stays on its candidate. A copy that lacks `failures` goes back."""
-    with fleet(work) as (server, machines), DeployingMachine(work / "copy", server) as copy:
+    with fleet(work) as (server, machines), Machine(work / "copy", server) as copy:
         held = on_candidate(machines)
         shutil.copytree(held.dest, copy.dest, symlinks=True)
         (copy.dest / ".streamdiff-atomic/failures").unlink()

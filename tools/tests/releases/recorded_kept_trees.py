@@ -1,6 +1,6 @@
 """A release's DEST after two rollbacks to kept trees, so that its trees were last live in another order than built."""
 
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from recordings import pack, without_reports
 from streamdiff_tools import Server, run
@@ -19,7 +19,7 @@ def roll_back(machine, version):
 def record(folder, work):
     """The machine has run the versions 1, 2, 3, 2 and 1, and keeps their three trees."""
     with Server(work / "data", environment=NO_PREFILL) as server:
-        with DeployingMachine(work, server, follows=False) as machine:
+        with Machine(work, server, follows=False) as machine:
             machine.flags += ["--keep=3"]
             for number in (1, 2, 3):
                 machine.deploy(release(number, SIZE))
@@ -32,7 +32,7 @@ def record(folder, work):
 
 
 def order_of_use(work):
-    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--keep=3"]
         recorded_tree = machine.current.resolve()
         machine.sync()

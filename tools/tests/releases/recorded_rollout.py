@@ -2,7 +2,7 @@
 
 import contextlib
 
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from recordings import pack, without_reports
 from single_batch import await_report, phases, start_rollout
@@ -21,8 +21,8 @@ def fleet(work):
     """Yields a server and two machines that have not started yet."""
     with (
         Server(work / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}) as server,
-        DeployingMachine(work / "web-1", server) as first,
-        DeployingMachine(work / "web-2", server) as second,
+        Machine(work / "web-1", server) as first,
+        Machine(work / "web-2", server) as second,
     ):
         for machine in (first, second):
             machine.work.mkdir(exist_ok=True)

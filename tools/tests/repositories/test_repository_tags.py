@@ -40,7 +40,7 @@ def listed(repo):
 
 def test_a_reader_follows_a_tag_forward_and_back(repo, tmp_path):
     repo.push(release(1))
-    with TagFollower(tmp_path / "site", "stable", *repo.reading, "--interval", "50ms") as follower:
+    with TagFollower(tmp_path / "site", "stable", "--from", *repo.reading[1:], "--interval", "50ms") as follower:
         follower.wait_for_message("has no tag stable")
         assert not repo.push(release(1), "--tag", "stable")["new_version"]
         follower.wait_for(1)
