@@ -13,6 +13,5 @@ def systemd_units() -> dict[str, str]:
     units = {name: (FILES / name).read_text() for name in ("streamdiff.service", "streamdiff-network.service")}
     template = (FILES / "follow.service.in").read_text()
     for command in ("push", "pull", "mirror"):
-        specific = FILES / ("follow-commands.conf" if command == "pull" else "follow-sandbox.conf")
-        units[f"streamdiff-{command}@.service"] = template.format(command=command, specific=specific.read_text())
+        units[f"streamdiff-{command}@.service"] = template.format(command=command)
     return units

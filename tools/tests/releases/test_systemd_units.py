@@ -10,29 +10,14 @@ import pytest
 from systemd_units import NETWORK_SCRIPT, NETWORK_SCRIPT_DIRECTORY, systemd_units
 
 COMMANDS = ["pull", "push", "mirror"]
-# For a user other than root, each of these implies NoNewPrivileges=yes (systemd.exec(5), release 252).
-BLOCKS_SUDO = re.compile(
-    "NoNewPrivileges|DynamicUser|LockPersonality|MemoryDenyWriteExecute|PrivateDevices"
-    "|Protect(Clock|Hostname|Kernel)|Restrict(AddressFamilies|Namespaces|Realtime|SUIDSGID)|SystemCall"
-)
 
 
 def settings(unit: str) -> dict[str, str]:
     return dict(re.findall(r"^(\w+)=(.*)", systemd_units()[f"{unit}.service"], flags=re.MULTILINE))
 
 
-def test_the_pull_unit_allows_sudo_and_jit_compilers() -> None:
-    assert [name for name in settings("streamdiff-pull@") if BLOCKS_SUDO.match(name)] == []
-
-
-def test_the_pull_unit_outlasts_a_command_without_memory_and_leaves_no_command_behind() -> None:
-    unit = settings("streamdiff-pull@")
-    assert unit["OOMPolicy"] == "continue"
-    assert unit["KillMode"] == "control-group"
-
-
-@pytest.mark.parametrize("unit", ["streamdiff", "streamdiff-push@", "streamdiff-mirror@"])
-def test_the_other_units_keep_their_sandbox(unit: str) -> None:
+@pytest.mark.parametrize("unit", ["streamdiff", *(f"streamdiff-{command}@" for command in COMMANDS)])
+def test_a_unit_has_a_sandbox(unit: str) -> None:
     for name in ("NoNewPrivileges", "MemoryDenyWriteExecute", "PrivateDevices", "RestrictNamespaces"):
         assert settings(unit)[name] == "yes"
 
@@ -67,7 +52,7 @@ def test_the_state_directory_replaces_only_an_unusable_home(command: str, has_ho
     program = tmp_path / "program"
     program.write_text('#!/bin/sh\nprintf "%s\\n" "$HOME" "$@"\n')
     program.chmod(0o755)
-    options = ["--check", 'test -s "$STREAMDIFF_TREE"/*']
+    options = ["--exclude", 'a "$NAME"/*']
     line = settings(f"streamdiff-{command}@")["ExecStart"].replace("/usr/bin/streamdiff", str(program))
     line = line.replace("$$", "$").replace("$STREAMDIFF_OPTIONS", shlex.join(options))
     home = str(tmp_path if has_home else tmp_path / "missing")
