@@ -1,14 +1,18 @@
 """Which build the tools take. A copy of them runs here, with a stand-in for tools/build that records its calls."""
 
 import os
+import runpy
 import shutil
 import subprocess
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from builds import chosen_program, is_optimized
 from local_files import write_tree
-from streamdiff_tools import BINARY, ROOT, Server
+from streamdiff_tools import BINARY, ROOT, Failure, Server
+from target_system import HOST
 
 pytestmark = pytest.mark.quick
 
@@ -81,6 +85,18 @@ def test_no_figure_for_the_manual_comes_from_an_edit_build(edit_build, tmp_path,
         monkeypatch.setenv("STREAMDIFF_BIN", program)
         subprocess.run([ROOT / "tools/python", "-c", code], check=True)
         assert (tmp_path / "results").exists() == is_saved
+
+
+def test_no_package_comes_from_an_edit_build(edit_build, tmp_path, monkeypatch):
+    package = runpy.run_path(str(ROOT / "tools/package"))["build_package"]
+    # The stand-in is a script, so it has no libraries and nothing to strip.
+    for name in ("loaded_libraries", "hashing_library", "linked_archives", "install_libraries", "install_licenses"):
+        monkeypatch.setitem(package.__globals__, name, lambda *_: {})
+    monkeypatch.setitem(package.__globals__, "output", lambda *_: "0")
+    monkeypatch.setenv("SOURCE_DATE_EPOCH", "0")
+    target = SimpleNamespace(tool=lambda *_: "", run=HOST.run)
+    with pytest.raises(Failure, match="tools/build --edit"):
+        package(target, SimpleNamespace(binary=Path(os.environ["STREAMDIFF_BIN"])), tmp_path)
 
 
 @pytest.mark.parametrize("flags", [["--edit"], ["--edit", "Sync"], ["--edit", "CZstd"], ["--whole"], ["--debug", "-x"]])
