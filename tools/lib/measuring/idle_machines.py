@@ -78,9 +78,8 @@ def idle_machines(work: Path, builds: Mapping[str, Path], group: Group, files: i
         run("publish", small, "small", server=group)
         machines.start("TLS files, group of three", ["deploy", "small"], "--server", group.address, *group.client_flags)
 
-        repository = work / "repository"
-        run("repo", "init", repository)
-        run("push", small, "--repo", repository, "--tag=stable")
-        following = ("--atomic", "--follow", "--unattended", "--at=stable")
-        machines.start("repository in a directory", ["pull"], "--repo", repository, *following)
+        repository, key = work / "repository", work / "sign.key"
+        run("repo", "keygen", key)
+        run("publish", small, "small", "--repo", repository, "--sign-key", key)
+        machines.start("repository in a directory", ["deploy", "small"], "--repo", repository, "--trust", f"{key}.pub")
         yield machines

@@ -8,6 +8,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from deploy_commands import deploying_once
 from local_files import write_tree
 from streamdiff_tools import Server, require, run
 
@@ -39,7 +40,7 @@ def _cost(work: pathlib.Path, server: Server, flags: Sequence[object]) -> Cost:
 
     def pull(dest: str) -> tuple[float, float]:
         client, served = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.clock_gettime(clock)
-        run("pull", work / dest, "--atomic", "--keep=1", *flags, server=server)
+        run(*deploying_once(work / dest, "--keep=1", *flags), server=server)
         return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - client, time.clock_gettime(clock) - served
 
     rounds = []

@@ -73,7 +73,6 @@ def test_a_failed_release_reaches_one_machine_and_counts_as_a_rollback(fleet):
     assert said.splitlines() == [state, f"site {reason}"]
     assert reason in command("status", "site").stdout
     assert "already rolled back" in command("rollback", "site", code=5).stderr
-    command("version", "rollback", "stable", "--keyspace=site", code=5)
     assert reason in command("rollout", "wait", "v3", "--all", "--keyspace=site", code=1).stderr
     repeated = fleet.publish("bad", "--batch=1", "--max-failures=1", "--json", code=1)
     assert "streamdiff: rollout of" not in repeated.stderr
@@ -115,9 +114,8 @@ def test_the_machines_of_a_dropped_fix_do_not_start_the_failed_version_again(fle
     ("words", "content"),
     [
         ("rollback site --if-version v2", "one"),
-        ("version rollback stable --keyspace site", "one"),
         ("version tag v1 stable --move --keyspace site", "one"),
-        ("push SITE --atomic --tag stable --move --keyspace site", "fix"),
+        ("push SITE site; version tag v3 stable --move --keyspace site", "fix"),
     ],
 )
 def test_another_command_ends_a_bake(fleet, words, content):
@@ -126,7 +124,8 @@ def test_another_command_ends_a_bake(fleet, words, content):
     fleet.resume()
     job.wait_until(lambda: "batch 1 of 2, baking for 1h" in batches()["summary"], "the bake")
     (fleet.site / "index.html").write_text("fix")
-    command(*words.replace("SITE", str(fleet.site)).split())
+    for line in words.split(";"):
+        command(*line.replace("SITE", str(fleet.site)).split())
     code, said = output(job)
     assert code == 1 and "site v2 was dropped" in said
     fleet.wait_for(content, "a", "b")

@@ -1,4 +1,4 @@
-"""Tags that move, and the pulls that follow them."""
+"""Tags that move, and the machines that follow them."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -8,7 +8,7 @@ import pytest
 from atomic_pushes import history, tree
 from background_command import BackgroundCommand
 from broken_disk_shim import use_small_disks
-from channels import TagFollower, publish, release, tags
+from channels import TagFollower, publish, publish_to, release, tags
 from deployed_machine import Machine
 from file_trees import read_tree
 from lagging_member import SmallChurn
@@ -22,6 +22,10 @@ def move(server, target, tag="stable", *flags, codes=(0,)):
     return run("version", "tag", target, tag, "--move", *flags, server=server, codes=codes)
 
 
+def roll_back(server, codes=(0,)):
+    return run("rollback", "default", "--no-wait", server=server, codes=codes)
+
+
 def moves(server, tag="stable"):
     return [(each["from"], each["to"]) for each in run_json("version", "moves", tag, server=server)["moves"]]
 
@@ -33,16 +37,16 @@ def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
         follower.wait_for_message("waiting for channel stable")
         run("version", "tag", "v1", "stable", server=server)
         follower.wait_for(1)
-        publish(server, tmp_path, 2, "--tag", "canary", "--move")
-        publish(server, tmp_path, 3, "--tag", "canary", "--move")
+        publish_to("canary", server, tmp_path, 2)
+        publish_to("canary", server, tmp_path, 3)
         assert "from v1 to v3" in move(server, "canary", "stable", "--if-version", "v1", "--message", "<b>\x1b").stdout
         follower.wait_for(3)
         publish(server, tmp_path, 4)
-        assert "back from v3 to v1" in run("version", "rollback", "stable", server=server).stdout
+        assert "back from v3 to v1" in roll_back(server).stdout
         follower.wait_for(1)
         follower.wait_until(lambda: len(follower.lines()) == 3, "the result")
         assert [(each["version"], each["patches"]) for each in follower.lines()] == [(1, 0), (3, 1), (1, 1)]
-        assert "already rolled back" in run("version", "rollback", "stable", server=server, codes=(5,)).stderr
+        assert "already rolled back" in roll_back(server, codes=(5,)).stderr
         assert moves(server) == [(3, 1), (1, 3)]
         assert "\x1b" not in run("version", "moves", "stable", server=server).stdout
 
@@ -58,7 +62,8 @@ def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
         follower.wait_for(4)
         assert follower.activated() == [1, 3, 1, 4]
         run("drop", "default", "--yes", server=server)
-        assert follower.process.wait(90) == 1 and "dropped" in follower.stderr.read_text()
+        follower.wait_for_message("waiting for channel stable", 3)
+        assert read_tree(tmp_path / "site/current") == release(4)
 
 
 def test_an_ordinary_follower_undoes_local_edits_with_the_tagged_version(server, tmp_path):
@@ -78,20 +83,20 @@ def test_a_version_that_is_withdrawn_during_its_check_is_not_deployed(server, tm
     check = f"[ $STREAMDIFF_VERSION = 1 ] || {{ touch {started}; until [ -e {proceed} ]; do sleep 0.05; done; }}"
     with TagFollower(tmp_path / "site", "stable", "--check", check, server=server) as follower:
         follower.wait_for(1)
-        publish(server, tmp_path, 2, "--tag", "stable", "--move")
+        publish_to("stable", server, tmp_path, 2)
         follower.wait_until(started.exists, "the check")
-        run("version", "rollback", "stable", server=server)
+        roll_back(server)
         follower.wait_for_message("a newer version waits")
         proceed.touch()
         follower.wait_until(lambda: len(follower.lines()) == 2, "the round after the rollback")
         assert follower.activated() == [1] and read_tree(tmp_path / "site/current") == release(1)
 
 
-def test_a_follower_stops_at_a_server_that_was_put_back(tmp_path):
+def test_a_follower_holds_at_a_server_that_was_put_back(tmp_path):
     with Server(tmp_path / "data") as server:
         publish(server, tmp_path, 1, "--tag", "stable")
         run("snapshot", "export", tmp_path / "old.sdx", server=server)
-        publish(server, tmp_path, 2, "--tag", "stable", "--move")
+        publish_to("stable", server, tmp_path, 2)
         with TagFollower(tmp_path / "site", "stable", server=server) as follower:
             follower.wait_for(2)
             server.stop()
@@ -99,8 +104,8 @@ def test_a_follower_stops_at_a_server_that_was_put_back(tmp_path):
             run("snapshot", "restore", tmp_path / "old.sdx", "--data-dir", server.data_dir, "--versions")
             server.start()
             assert tags(server) == {"stable": 1}
-            assert follower.process.wait(90) == 5 and "does not continue the history" in follower.stderr.read_text()
-            assert follower.activated() == [2]
+            follower.wait_for_message("does not continue the history")
+            assert follower.activated() == [2] and read_tree(tmp_path / "site/current") == release(2)
 
 
 def test_a_refused_move_leaves_the_tag(server, tmp_path):
@@ -109,14 +114,14 @@ def test_a_refused_move_leaves_the_tag(server, tmp_path):
     assert "names v1 already" in move(server, "v1").stdout
     assert "has no version v9" in move(server, "v9", codes=(1,)).stderr
     assert "names v1, but the condition was v2" in move(server, "v2", "stable", "--if-version", "v2", codes=(5,)).stderr
-    assert "no previous version" in run("version", "rollback", "stable", server=server, codes=(5,)).stderr
-    assert "add --move" in run("version", "tag", "v2", "stable", server=server, codes=(5,)).stderr
+    assert "no previous version" in roll_back(server, codes=(5,)).stderr
+    assert "stable --move" in run("version", "tag", "v2", "stable", server=server, codes=(5,)).stderr
     empty = tree(tmp_path / "empty", {"other": b""})
-    run("push", empty, "--tag", "stable", "--move", server=server, codes=(5,))
-    run("push", tmp_path / "source", "--tag", "stable", "--move", "--dry-run", server=server)
+    run("publish", empty, "default", server=server, codes=(5,))
+    run("publish", tmp_path / "source", "default", "--dry-run", server=server)
     assert tags(server) == {"stable": 1}
-    assert not publish(server, tmp_path, 2, "--tag", "stable", "--move")["new_version"]
-    assert tags(server) == {"stable": 2}
+    run("publish", tmp_path / "source", "default", server=server)
+    assert tags(server) == {"stable": 2} and len(history(server)) == 2
 
 
 @pytest.mark.parametrize(
@@ -124,7 +129,7 @@ def test_a_refused_move_leaves_the_tag(server, tmp_path):
     [
         ("version tag v1 stable --if-version v1", 64, "need --move"),
         ("version tag v1 stable --move --if-version 1", 64, "such as v11"),
-        ("push . --move", 64, "--move needs --tag"),
+        ("version tag v1 stable --move --allow secrets", 64, "withdrawn"),
         ("pull copy --follow --at 12", 64, "a tag or @newest: only those can move"),
         ("pull copy --follow --at stable --keyspace typo", 1, "--wait-for-keyspace"),
     ],
@@ -142,25 +147,26 @@ def test_a_repeated_push_does_not_undo_a_rollback(server, tmp_path, place):
     machine.move(1)
     push = ("push", tmp_path / "source", *machine.place)
     for flags in (["--dry-run"], []):
-        said = run(*push, "--tag=stable", "--move", *flags, server=machine.server, codes=(5,)).stderr
+        said = run(*push, "--tag=stable", *flags, server=machine.server, codes=(5,)).stderr
         assert "this content was withdrawn from stable" in said
-    run(*push, "--tag=canary", "--move", server=machine.server)
-    machine.move(run_json(*push, server=machine.server)["version"])
-    run(*push, "--tag=stable", "--move", server=machine.server)
+    version = run_json(*push, "--tag=canary", server=machine.server)["version"]
+    machine.move(version)
+    run(*push, "--tag=stable", server=machine.server)
 
 
 def test_a_move_whose_reply_is_lost_is_applied_once(server, tmp_path):
     for number in (1, 2, 3):
-        publish(server, tmp_path, number, "--tag", "stable", "--move")
+        publish_to("stable", server, tmp_path, number)
     command = ("tag", "v1", "stable", "--move", "--if-version", "v3")
-    assert "from v3 to v1" in losing_first_reply(server, lambda: move(server, "v2"), *command).stdout
-    losing_first_reply(server, lambda: None, "rollback", "stable")
+    done = losing_first_reply(server, lambda: move(server, "v2", "stable", "--allow=withdrawn"), *command)
+    assert "from v3 to v1" in done.stdout
+    losing_first_reply(server, lambda: None, "default", "--no-wait", verb="rollback")
     assert moves(server)[:3] == [(2, 1), (1, 2), (3, 1)]
 
     def untag():
         run("version", "untag", "stable", "--yes", server=server)
 
-    losing_first_reply(server, untag, "tag", "v3", "stable", "--move", codes=(4,))
+    losing_first_reply(server, untag, "tag", "v3", "stable", "--move", "--allow=withdrawn", codes=(4,))
     assert tags(server) == {}
 
 
@@ -200,7 +206,7 @@ def test_a_follower_deploys_only_tagged_versions_under_kills_and_a_repair(tmp_pa
             eventually("transfer-leader", away.number, server=group)
             group.followers()[0].kill()
             publish(group, tmp_path, 5)
-            run("version", "rollback", "stable", server=group)
+            roll_back(group)
             follower.wait_for(1)
             assert follower.activated() == [1, 3, 1]
         assert moves(away) == [(3, 1), (1, 3)]

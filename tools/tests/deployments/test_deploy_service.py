@@ -109,6 +109,18 @@ def test_a_service_saves_the_flags_of_the_controller(service):
     assert "--level-min=-3 --rate-max 1MB" in service.unit.read_text()
 
 
+def test_a_service_saves_what_it_takes_and_from_which_part(host, service):
+    shell(host, "echo '*.log' > /srv/patterns && chmod 644 /srv/patterns")
+    flags = "--or-newest --path page --exclude-from patterns --checksum --stop-on-mass-deletion --wait 5s"
+    shell(host, f"(cd /srv && streamdiff deploy site {service.dest} --service {flags}) < old.token")
+    wait_until((service.current / "page").exists, 120, "the first version")
+    kept = service.install("--exec true --exec-grace 1m")["kept_flags"]
+    assert set(kept) >= set(flags.replace("patterns", "/srv/patterns").split())
+    assert "--exec-grace 1m" in service.unit.read_text()
+    service.install("--reset --at @newest")
+    assert "@newest" in service.unit.read_text() and "--or-newest" not in service.unit.read_text()
+
+
 def test_a_failed_first_round_is_reported_with_exit_code_0(service):
     service.install("--check false --name failing < old.token")
     result = service.first_round()

@@ -13,6 +13,7 @@ import urllib.request
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying
 from file_trees import read_tree
 from local_files import write_tree
 from object_stores import Nginx
@@ -68,9 +69,7 @@ def test_releases_and_reverts_lose_no_row_and_no_upload(releases, server, tmp_pa
     acknowledged, failures, done = [], [], threading.Event()
     publish(1)
     with contextlib.ExitStack() as stack:
-        follower = stack.enter_context(
-            BackgroundCommand(tmp_path, "pull", dest, "--atomic", "--follow", "--json", *flags, server=server)
-        )
+        follower = stack.enter_context(BackgroundCommand(tmp_path, *deploying(dest, "--json", *flags), server=server))
         follower.wait_until(follower.lines, "the first release")
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}

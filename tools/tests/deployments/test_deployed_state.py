@@ -1,4 +1,4 @@
-"""`pull --atomic` beside a running application: its data, its caches, reverts, and the commands around the switch."""
+"""`deploy` beside a running application: its data, its caches, reverts, and the commands around the switch."""
 
 import contextlib
 import fcntl
@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying, deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from streamdiff_tools import BINARY, Server, run, run_json
@@ -35,11 +36,11 @@ def site(server, tmp_path):
         source.mkdir()
         return run("push", write_tree(source, files), "--atomic", "--delete-anyway", *flags, server=to)
 
-    def pull(*flags, code=0, source=server):
-        return run("pull", dest, "--atomic", *flags, server=source, codes=(code,))
+    def pull(*flags, code=0, source=server, name=None, at=None):
+        return run(*deploying_once(dest, *flags, name=name, at=at), server=source, codes=(code,))
 
     def follow(*flags, source=server):
-        return BackgroundCommand(tmp_path, "pull", dest, "--atomic", "--follow", *flags, server=source)
+        return BackgroundCommand(tmp_path, *deploying(dest, *flags), server=source)
 
     def live():
         with contextlib.suppress(FileNotFoundError):
@@ -93,7 +94,7 @@ def test_a_pull_into_a_parent_directory_does_not_delete_a_deployment(site, serve
     parent = tmp_path / "srv"
     run("pull", parent, server=server)
     site.push(release(1), "--keyspace=small")
-    run("pull", parent / "app", "--atomic", "--shared=uploads", "--keyspace=small", server=server)
+    run(*deploying_once(parent / "app", "--shared=uploads", name="small"), server=server)
     (parent / "app/current/uploads/photo").write_bytes(b"mine")
     for preview in (["--dry-run"], []):
         refused = run("pull", parent, "--delete", *preview, server=server, codes=(5,))
@@ -167,11 +168,11 @@ def test_no_pull_changes_shared_data(site, server):
     assert "lies in" in site.pull("--shared=var", "--shared=var/uploads", code=5).stderr
     for path in ("../outside", "up*", "{a,b}"):
         site.pull(f"--shared={path}", code=5)
-    site.pull("--at=v2", "--delete-anyway")
+    site.pull("--delete-anyway", at="v2")
     assert {name: (site.current / name).read_bytes() for name in data} == data
     (site.current / ".env").unlink()
-    site.pull("--at=v2")
-    site.pull("--at=v2")
+    site.pull(at="v2")
+    site.pull(at="v2")
     assert (site.current / ".env").read_bytes() == b"theirs"
     assert read_tree(site.dest / "shared") == data
 
@@ -209,11 +210,12 @@ def test_a_revert_passes_the_guard_but_other_deletions_do_not(site, server, tmp_
     run("version", "revert", "v1", server=server)
 
     site.push(release(1), "--keyspace=other")
-    site.pull("--keyspace=other", "--exclude=local", code=5)
+    site.pull("--exclude=local", name="other", code=5)
     with Server(tmp_path / "second") as second:
         site.push(release(1), to=second)
-        site.pull("--exclude=local", source=second, code=5)
-    site.pull("--follow", "--stop-on-mass-deletion", "--exclude=local", code=5)
+        # Without --accept-loss, the other group would hold the machine before the guard does.
+        site.pull("--exclude=local", "--accept-loss", source=second, code=5)
+    site.pull("--stop-on-mass-deletion", "--exclude=local", code=5)
     uploads = write_tree(site.current / "uploads", {f"{number}": b"1" for number in range(20)})
     assert "no pull wrote them" in site.pull("--exclude=local", code=5).stderr
     shutil.rmtree(uploads)
@@ -233,9 +235,9 @@ def test_a_revert_passes_the_guard_but_other_deletions_do_not(site, server, tmp_
 def test_earlier_versions_are_trusted_too(site):
     site.push(release(1))
     site.push(release(2) | DUMP)
-    site.pull("--at=v2")
-    site.pull("--at=v1", "--stop-on-mass-deletion", code=5)
-    site.pull("--at=v1")
+    site.pull(at="v2")
+    site.pull("--stop-on-mass-deletion", at="v1", code=5)
+    site.pull(at="v1")
     assert read_tree(site.current) == release(1)
 
 
@@ -250,7 +252,7 @@ def test_a_repository_is_trusted_for_its_pushes_but_not_for_its_backups(site, se
             else:
                 site.push(files)
                 run("repo", "backup", repo, "--all", server=server)
-            site.pull("--repo", repo, source=None, code=expected)
+            site.pull("--from", repo, source=None, code=expected)
         assert site.live() == (2 if code else 1)
 
 
@@ -259,7 +261,7 @@ def test_a_failed_check_keeps_the_old_tree_live(site, server):
     site.push(release(1))
     site.pull(*check)
     site.push(release(2))
-    refused = run_json("pull", site.dest, "--atomic", *check, server=server, codes=(1,))
+    refused = run_json(*deploying_once(site.dest, *check), server=server, codes=(1,))
     assert not refused["switched"] and "--check failed for v2" in refused["refused"]
     with site.follow(*check) as follower:
         follower.wait_until(lambda: "--check failed" in follower.stderr.read_text(), "the check")
@@ -271,11 +273,11 @@ def test_a_failed_check_keeps_the_old_tree_live(site, server):
 @pytest.mark.parametrize("source", ["server", "repository"])
 def test_a_newer_version_ends_a_command_that_hangs(site, server, tmp_path, source):
     where, via = ((), server) if source == "server" else (("--repo", tmp_path / "repo"), None)
-    polling = ("--interval=100ms",) if where else ()
+    reading = ("--from", tmp_path / "repo", "--interval=100ms") if where else ()
     run("repo", "init", tmp_path / "repo")
     site.push(release(1), *where, to=via)
     command = f'test "$STREAMDIFF_VERSION" != 1 || {{ touch {tmp_path}/hangs; sleep 600; }}'
-    with site.follow("--exec", command, "--exec-grace=100ms", *where, *polling, source=via) as follower:
+    with site.follow("--exec", command, "--exec-grace=100ms", *reading, source=via) as follower:
         follower.wait_until((tmp_path / "hangs").exists, "the command")
         site.push(release(2), *where, to=via)
         follower.wait_until(lambda: site.live() == 2, "the next version")
@@ -286,7 +288,7 @@ def test_a_command_times_out_and_cannot_prompt(site, server):
     site.push(release(1))
     assert "killed after" in site.pull("--exec=sleep 600", "--exec-timeout=100ms", code=1).stderr
     outer, terminal = pty.openpty()
-    pull = [BINARY, "pull", site.dest, "--atomic", "--exec", "read password </dev/tty", "--server", server.address]
+    pull = [BINARY, *deploying_once(site.dest, "--exec", "read password </dev/tty"), "--server", server.address]
     try:
         done = subprocess.run(["setsid", "-wc", *pull], stdin=terminal, capture_output=True, text=True, timeout=120)
     finally:
@@ -299,7 +301,7 @@ def test_the_umask_does_not_hide_the_trees(site, server):
     site.dest.mkdir()
     for number in (1, 2):
         site.push(release(number))
-        pull = [BINARY, "pull", site.dest, "--atomic", "--shared=var/uploads", "--server", server.address]
+        pull = [BINARY, *deploying_once(site.dest, "--shared=var/uploads"), "--server", server.address]
         subprocess.run(pull, umask=0o027, check=True, capture_output=True)
         for path in ("trees", "current", "current/var", "shared", "current/var/uploads"):
             assert stat.S_IMODE((site.dest / path).stat().st_mode) == 0o755
@@ -309,7 +311,7 @@ def test_a_disk_with_space_for_two_releases_gets_the_third(site, server, small_d
     dest = small_disk(5) / "app"
     for number in range(1, 4):
         site.push(release(number) | {"large": random.Random(number).randbytes(2_000_000)})
-        said = run("pull", dest, "--atomic", "--exec=true", server=server).stderr
+        said = run(*deploying_once(dest, "--exec=true"), server=server).stderr
     assert "is full" in said and (dest / "current/index.html").read_text() == "3"
     assert sorted(path.read_text() for path in dest.glob("trees/*/index.html")) == ["2", "3"]
 

@@ -12,18 +12,22 @@ import pytest
 
 from background_command import BackgroundCommand
 from channels import publish
+from deploy_commands import default_keyspace, deploying, deploying_once
 from idle_processes import wait_until_idle
 from shared_server import own_keyspace
 from streamdiff_tools import BINARY, run, wait_until
 
 server = own_keyspace
-PULL = ("pull", "dest", "--atomic")
 
 
 @pytest.fixture(autouse=True)
 def published(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     publish(server, tmp_path, 1)
+
+
+def once():
+    return deploying_once("dest")
 
 
 def is_running(pid):
@@ -87,7 +91,7 @@ STEPS = {
 @pytest.mark.parametrize("step", STEPS)
 def test_a_failed_check_leaves_no_process_of_its_session(server, session, step):
     check = holding(STEPS[step]) + "; exec 9>&-; flock -n held true || exit 7"
-    stderr = run(*PULL, "--check", f"exec > log 2>&1; {check}", server=server, codes=(1,)).stderr
+    stderr = run(*once(), "--check", f"exec > log 2>&1; {check}", server=server, codes=(1,)).stderr
     assert "exit code 7" in stderr and "cannot end" not in stderr
     assert not is_held()
 
@@ -97,32 +101,32 @@ def test_a_stopped_process_is_continued_so_that_it_can_clean_up(server, session)
     Path("step").write_text("trap 'touch cleaned; exit' TERM; echo $$ > pid; while :; do sleep 0.05; done")
     start = "bash -c 'set -m; sh step &'; until [ -s pid ]; do sleep 0.02; done"
     stop = "kill -STOP $(cat pid); until grep -q stopped /proc/$(cat pid)/status; do sleep 0.02; done"
-    run(*PULL, "--check", f"echo $$ > session; exec > log 2>&1; {start}; {stop}; exit 1", server=server, codes=(1,))
+    run(*once(), "--check", f"echo $$ > session; exec > log 2>&1; {start}; {stop}; exit 1", server=server, codes=(1,))
     assert Path("cleaned").exists() and not is_running(int(Path("pid").read_text()))
 
 
 def test_a_rollback_waits_until_the_steps_of_the_failed_command_have_ended(server, tmp_path, session):
-    run(*PULL, "--exec=true", server=server)
+    run(*once(), "--exec=true", server=server)
     publish(server, tmp_path, 2)
     Path("step").write_text("trap 'trap \"\" TERM; sleep 1; echo 2 >> order; exit' TERM; touch ready; sleep 600 & wait")
     bad = holding("timeout 600 sh step") + "; wait"
     command = f'exec > log 2>&1; if [ "$STREAMDIFF_VERSION" = 1 ]; then echo 1 >> order; else {bad}; fi'
-    done = run(*PULL, "--exec", command, "--exec-timeout=3s", "--rollback-on-failure", server=server, codes=(1,))
+    done = run(*once(), "--exec", command, "--exec-timeout=3s", server=server, codes=(1,))
     assert "killed after 3s" in done.stderr
     assert Path("order").read_text().split() == ["2", "1"] and not is_held()
 
 
 def test_a_process_that_has_left_the_session_keeps_running(server):
     check = "setsid sh -c 'echo $$ > pid; exec sleep 600' > log 2>&1 & until [ -s pid ]; do sleep 0.02; done; exit 1"
-    run(*PULL, "--check", check, server=server, codes=(1,))
+    run(*once(), "--check", check, server=server, codes=(1,))
     pid = int(Path("pid").read_text())
     assert is_running(pid)
     os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("flags", [(), ("--follow",)])
-def test_sighup_ends_the_command_and_is_no_failure(server, tmp_path, session, flags):
-    arguments = (*PULL, *flags, "--exec", holding(UNDER_TIMEOUT) + "; wait")
+@pytest.mark.parametrize("words", [deploying_once, deploying], ids=["once", "follower"])
+def test_sighup_ends_the_command_and_is_no_failure(server, tmp_path, session, words):
+    arguments = words("dest", "--exec", holding(UNDER_TIMEOUT) + "; wait")
     with BackgroundCommand(tmp_path, *arguments, server=server, prefix=["env", "--default-signal=HUP"]) as pull:
         pull.wait_until(Path("ready").exists, "the step")
         pull.process.send_signal(signal.SIGHUP)
@@ -132,7 +136,7 @@ def test_sighup_ends_the_command_and_is_no_failure(server, tmp_path, session, fl
 
 def test_a_pull_under_nohup_ignores_sighup(server, tmp_path):
     command = "kill -HUP $PPID; touch sent; until [ -e proceed ]; do sleep 0.02; done; touch done"
-    with BackgroundCommand(tmp_path, *PULL, "--exec", command, server=server, prefix=["nohup"]) as pull:
+    with BackgroundCommand(tmp_path, *once(), "--exec", command, server=server, prefix=["nohup"]) as pull:
         pull.wait_until(Path("sent").exists, "the signal")
         wait_until_idle(pull.process.pid)
         Path("proceed").touch()
@@ -142,7 +146,7 @@ def test_a_pull_under_nohup_ignores_sighup(server, tmp_path):
 
 def test_a_command_may_clean_up_and_is_killed_if_it_goes_on(server, tmp_path):
     Path("script").write_text("trap 'sleep 0.3; rm lock' TERM; echo $$ > pid; touch lock; while :; do sleep 0.1; done")
-    with BackgroundCommand(tmp_path, *PULL, "--exec=trap 'exit 0' TERM; sh script & wait", server=server) as pull:
+    with BackgroundCommand(tmp_path, *once(), "--exec=trap 'exit 0' TERM; sh script & wait", server=server) as pull:
         pull.wait_until(Path("lock").exists, "the command")
         pull.process.terminate()
         assert pull.process.wait(90) == -signal.SIGTERM
@@ -152,7 +156,7 @@ def test_a_command_may_clean_up_and_is_killed_if_it_goes_on(server, tmp_path):
 
 @pytest.mark.parametrize(("flag", "code", "stays"), [("--check", 1, False), ("--exec", 0, True), ("--exec", 1, True)])
 def test_only_a_failed_check_loses_its_background_processes(server, tmp_path, flag, code, stays):
-    with BackgroundCommand(tmp_path, *PULL, flag, f"sleep 600 & echo $! > pid; exit {code}", server=server) as pull:
+    with BackgroundCommand(tmp_path, *once(), flag, f"sleep 600 & echo $! > pid; exit {code}", server=server) as pull:
         assert pull.process.wait(90) == code
     pid = int(Path("pid").read_text())
     if has_stayed := is_running(pid):
@@ -175,7 +179,7 @@ def test_health_checks_that_leave_processes_behind_keep_a_limited_number_of_pipe
     Path("pids").touch()
     run("version", "tag", "v1", "stable", server=server)
     health = "setsid sh -c 'sleep 600 & echo $! >> pids'; exit 1"
-    name = os.environ["STREAMDIFF_KEYSPACE"]
+    name = default_keyspace()
     try:
         with BackgroundCommand(tmp_path, "deploy", name, "dest", "--health", health, server=server) as deploy:
             for count in (40, 80):
@@ -188,7 +192,7 @@ def test_health_checks_that_leave_processes_behind_keep_a_limited_number_of_pipe
 
 def test_a_parent_that_ignores_sigchld_hides_no_exit_code(server):
     for code in (1, 0):
-        command = ["env", "--ignore-signal=CHLD", BINARY, *PULL, f"--check=exit {code}", "--server", server.address]
+        command = ["env", "--ignore-signal=CHLD", BINARY, *once(), f"--check=exit {code}", "--server", server.address]
         assert subprocess.run(command, capture_output=True, timeout=120).returncode == code
 
 
@@ -208,7 +212,7 @@ def signal_process_1(pull, number):
 def test_process_1_lets_the_command_clean_up_after_sighup(server, tmp_path, container):
     Path("step").write_text("trap 'trap \"\" TERM; sleep 0.3; rm ready; exit' TERM; touch ready; sleep 600 & wait")
     prefix = ["env", "--default-signal=HUP", *container]
-    with BackgroundCommand(tmp_path, *PULL, "--exec=timeout 600 sh step; true", server=server, prefix=prefix) as pull:
+    with BackgroundCommand(tmp_path, *once(), "--exec=timeout 600 sh step; true", server=server, prefix=prefix) as pull:
         pull.wait_until(Path("ready").exists, "the step")
         signal_process_1(pull, signal.SIGHUP)
         assert pull.process.wait(90) == 129
@@ -219,7 +223,7 @@ def test_the_pull_names_a_process_that_it_may_not_kill_and_goes_on(server, tmp_p
     # Root without CAP_KILL cannot signal another user's process. The namespace ends that process with the pull.
     prefix = [*container, "setpriv", "--bounding-set=-kill"]
     flags = ("--exec=exec setpriv --reuid=65534 sleep 600", "--exec-timeout=2s")
-    with BackgroundCommand(tmp_path, *PULL, *flags, server=server, prefix=prefix) as pull:
+    with BackgroundCommand(tmp_path, *once(), *flags, server=server, prefix=prefix) as pull:
         assert pull.process.wait(90) == 1
     assert "warning: cannot end process" in pull.stderr.read_text() and "killed after 2s" in pull.stderr.read_text()
 
@@ -227,7 +231,7 @@ def test_the_pull_names_a_process_that_it_may_not_kill_and_goes_on(server, tmp_p
 def test_process_1_reaps_orphans_and_exits_on_sigterm(server, tmp_path, container):
     # `kill -0` also finds a zombie.
     command = "(sleep 0.2 & echo $! > pid); while kill -0 $(cat pid); do sleep 0.05; done; exit 7"
-    with BackgroundCommand(tmp_path, *PULL, "--follow", "--exec", command, server=server, prefix=container) as pull:
+    with BackgroundCommand(tmp_path, *deploying("dest", "--exec", command), server=server, prefix=container) as pull:
         pull.wait_until(lambda: "exit code 7" in pull.stderr.read_text(), "the command's status")
         signal_process_1(pull, signal.SIGTERM)
         assert pull.process.wait(90) == 143

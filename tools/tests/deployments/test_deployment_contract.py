@@ -1,4 +1,4 @@
-"""What holds for every atomic pull of a tag: single or following, from a server or from a repository."""
+"""What holds for every deployment of a channel: single or following, from a server or from a repository."""
 
 import os
 import shutil
@@ -82,7 +82,7 @@ def test_a_withdrawal_stops_the_download(machine, server):
 
 @pytest.mark.main_rows("follower")
 def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
-    machine.flags += ["--rollback-on-failure", "--keep=1", "--exclude=*.env", "--shared=data"]
+    machine.flags += ["--keep=1", "--exclude=*.env", "--shared=data"]
     machine.deploy(1)
     write_tree(machine.current, {"old.env": b"old", "a.env": b"old", "stray": b""})
     fault, gate = machine.mark("fail-exec-2"), machine.mark("wait-exec-2")
@@ -115,7 +115,6 @@ def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
 
 @pytest.mark.main_rows("single")
 def test_a_rollback_needs_no_source_and_survives_a_kill(machine, server):
-    machine.flags += ["--rollback-on-failure"]
     with Proxy(server.address) as proxy:
         machine.route = machine.server and proxy
         machine.deploy(1)
@@ -129,7 +128,8 @@ def test_a_rollback_needs_no_source_and_survives_a_kill(machine, server):
     machine.kill()
     returning.unlink()
     machine.sync()
-    assert machine.pull.process.wait(90) in (3, 4)
+    assert machine.follows or machine.pull.process.wait(90) in (3, 4)
+    machine.wait(lambda: len(machine.ran("exec")) == 4, "the repeated command")
     assert machine.ran("exec") == [1, 2, 1, 1] and read_tree(machine.current) == release(1)
 
 
@@ -143,7 +143,6 @@ def test_a_rollback_has_the_verified_content_with_or_without_a_seal(machine, has
         shutil.rmtree(machine.dest / ".streamdiff-atomic/seals")
     if is_edited:
         (machine.current / "weights").write_bytes(bytes(1000))
-    machine.flags += ["--rollback-on-failure"]
     machine.mark("fail-exec-2")
     assert machine.deploy(2)["rolled_back"]
     assert read_tree(machine.current) == release(1)
@@ -153,7 +152,7 @@ def test_a_rollback_has_the_verified_content_with_or_without_a_seal(machine, has
 @only("single")
 def test_a_touched_file_is_no_edit(machine):
     """Touching a file is a common way to make a server reload."""
-    machine.flags += ["--rollback-on-failure", "--shared=var/uploads"]
+    machine.flags += ["--shared=var/uploads"]
     machine.deploy(release(1, 300_000))
     write_tree(machine.current, {"cache/page": b""})
     os.utime(machine.current / "lib/0", (1, 1))
@@ -168,7 +167,6 @@ def test_a_touched_file_is_no_edit(machine):
 
 @only("follower")
 def test_a_machine_that_skips_a_version_restores_its_link(machine):
-    machine.flags += ["--rollback-on-failure"]
     machine.deploy(1)
     machine.mark("fail-exec-2")
     machine.deploy(2)
@@ -180,7 +178,7 @@ def test_a_machine_that_skips_a_version_restores_its_link(machine):
 
 @only("follower")
 def test_a_command_that_is_ended_causes_no_rollback(machine):
-    machine.flags += ["--rollback-on-failure", "--exec-grace=100ms"]
+    machine.flags += ["--exec-grace=100ms"]
     machine.deploy(1)
     for number in (2, 3):
         gate = machine.mark(f"wait-exec-{number}")

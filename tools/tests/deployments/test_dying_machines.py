@@ -17,7 +17,7 @@ FOLLOW = ("deploy", "site")
 VERBS = {
     "deploy": FOLLOW,
     "once": (*FOLLOW, "--once"),
-    "pull": ("pull", "--keyspace=site", "--atomic", "--at=stable"),
+    "or-newest": (*FOLLOW, "--once", "--or-newest"),
 }
 
 

@@ -34,7 +34,7 @@ def publish(work, server, files=TEXT, name="app"):
 
 
 def pull(dest, name="app"):
-    return ("pull", dest, "--atomic", "--at=stable", f"--keyspace={name}")
+    return ("deploy", name, dest, "--once")
 
 
 def deploy(dest, server, *flags, files=TEXT):

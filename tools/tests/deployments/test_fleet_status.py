@@ -12,6 +12,7 @@ import pytest
 
 from background_command import SMALL_MESSAGES, BackgroundCommand
 from certificates import Authority
+from deploy_commands import deploying
 from local_files import write_tree
 from proxy_faults import Hold
 from streamdiff_tools import ROOT, Server, run, run_json, wait_until
@@ -25,7 +26,7 @@ def site(tmp_path, server):
 
 
 def deploy(site, name, *flags, **options):
-    return site.follow(name, "--atomic", "--name", name, *flags, **options)
+    return site.deploy(name, "--name", name, *flags, **options)
 
 
 def await_states(site, **expected):
@@ -70,7 +71,7 @@ def test_a_dead_machine_outlasts_the_members_and_blocks_the_gate_until_it_is_for
 
 def test_reports_outlast_a_kill_and_a_damaged_file_costs_a_warning(site):
     site.publish()
-    site.pull("once")
+    site.deploy_once("once")
     file = site.server.data_dir / "rollout-reports"
     wait_until(file.exists, 60, "the saved reports")
     site.server.kill()
@@ -99,9 +100,11 @@ def test_the_recorded_reports_open(site):
 
 def test_a_failure_stands_while_its_follower_restarts_and_its_output_stays_there(site):
     site.publish()
-    site.pull("healthy")
-    with deploy(site, "web", "--exec", "echo hunter$((1 + 1)) >&2; false") as follower:
+    site.deploy_once("healthy")
+    with deploy(site, "web", "--check=true", "--exec", "echo hunter$((1 + 1)) >&2; false") as follower:
         await_states(site, healthy="current", web="failed")
+        web = site.machines()["web"]
+        assert (web["check"], web["exec"], brief(web)) == ("passed", "failed", ("failed", 1, ("exec", 1)))
         assert "hunter2" in follower.stderr.read_text() and "hunter" not in json.dumps(site.status())
     release = site.work / "release"
     with deploy(site, "web", "--interval=7s", "--exec", f"until test -e {release}; do sleep 0.1; done") as follower:
@@ -113,15 +116,15 @@ def test_a_failure_stands_while_its_follower_restarts_and_its_output_stays_there
         await_states(site, healthy="current", web="current")
 
 
-def test_neither_a_rollback_nor_a_single_pull_opens_the_gate(site):
+def test_neither_a_rollback_nor_a_single_deploy_opens_the_gate(site):
     for _ in range(2):
-        site.publish("--tag=canary", "--move")
-    with deploy(site, "web", "--at=canary", "--interval=5m"):
+        site.release("canary")
+    with deploy(site, "web", "--interval=5m", channel="canary"):
         assert site.outcome("canary", 1) == "done"
-    run("version", "rollback", "canary", server=site.server)
+    run("rollback", "default:canary", "--to=v1", "--no-wait", server=site.server)
     result = site.wait("v2", 1, "--channel=canary", timeout="0s")
     assert (result["outcome"], result["running"], result["tag_moved"]) == ("timeout", 1, True)
-    site.pull("web", "--at=canary")
+    run("deploy", "default:canary", site.work / "web", "--once", "--name=web", server=site.server)
     assert [each["name"] for each in json.loads(wait_for_all(site, "--json", code=1).stdout)["pending"]] == ["web"]
 
 
@@ -181,7 +184,7 @@ def test_a_report_shows_the_download_and_the_certificate(tmp_path):
 
 def test_the_interval_sets_the_traffic_and_the_silence_but_delays_no_change(site, outside):
     site.publish()
-    follow = ("pull", site.work / "quiet", "--atomic", "--follow", "--name=quiet", "--interval=5m")
+    follow = deploying(site.work / "quiet", "--name=quiet", "--interval=5m")
     with outside.route_to(site.server.address) as door, outside(BackgroundCommand, site.work, *follow, server=door):
         with deploy(site, "quick", "--interval=1s"):
             assert site.outcome("v1", 2) == "done"

@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 
-from deployed_machine import DeployingMachine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
@@ -83,8 +83,7 @@ class History:
     def commands(self):
         keep = f"--keep={self.chance.randint(1, 3)}"
         deploy = ["deploy", self.machine.keyspace, self.deployed, "--once", keep, *FLAGS]
-        atomic = ["pull", self.deployed, "--atomic", keep, *FLAGS]
-        return [self.chance.choice([deploy, atomic]), ["pull", self.copy]]
+        return [self.chance.choice([deploy, [*deploy, "--or-newest"]]), ["pull", self.copy]]
 
     def run(self, command, prefix=()):
         words = [*prefix, BINARY, *command, "--server", self.machine.server.address]
@@ -122,7 +121,7 @@ class History:
 @pytest.mark.main_rows("1", "2")
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_every_foreign_file_is_found_whole(tmp_path, server, small_disk, seed):
-    with DeployingMachine(tmp_path, server, follows=False) as machine:
+    with Machine(tmp_path, server, follows=False) as machine:
         history = History(machine, small_disk(16), seed)
         chance = history.chance
         history.publish(lifts=False)

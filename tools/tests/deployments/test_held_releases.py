@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from deployed_machine import DeployingMachine, Machine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from process_usage import usage
@@ -22,17 +22,16 @@ server = own_keyspace
 LIFTS = ".streamdiffholds"
 
 
-@pytest.fixture(params=["deploy"])
+@pytest.fixture(params=["server"])
 def once(request, tmp_path, server):
-    kind = DeployingMachine if request.param == "deploy" else Machine
-    with kind(tmp_path, None if request.param == "repository" else server, follows=False) as machine:
+    with Machine(tmp_path, None if request.param == "repository" else server, follows=False) as machine:
         machine.commands = list
         yield machine
 
 
 @pytest.fixture
 def follower(tmp_path, server):
-    with DeployingMachine(tmp_path, server) as machine:
+    with Machine(tmp_path, server) as machine:
         machine.commands = list
         yield machine
 
@@ -66,7 +65,7 @@ def live(machine):
     return int((machine.current / "number").read_text())
 
 
-@kinds("deploy", "pull", "repository")
+@kinds("server", "repository")
 def test_a_database_holds_a_newer_version_until_the_printed_line_is_published(once):
     once.flags += ["--keep=1", "--delete-anyway", "--exclude=.*"]
     pull(once, 1)
@@ -83,7 +82,6 @@ def test_a_database_holds_a_newer_version_until_the_printed_line_is_published(on
     assert read_tree(once.current) == release(3) and list(read_tree(once.dest / "set-aside").values()) == [orders]
 
 
-@kinds("pull")
 def test_a_shipped_database_holds_once_the_application_has_written_to_it(once):
     seed = {"seed.db": make_database(once.work / "seed.db")}
     pull(once, release(1) | seed)
@@ -103,7 +101,7 @@ def test_a_database_that_appears_just_before_the_switch_holds_it(once):
     assert "database late.db" in pull(once, 2, check, code=5) and live(once) == 1
 
 
-@kinds("deploy", "pull", "repository")
+@kinds("server", "repository")
 def test_content_that_the_machine_has_run_passes_under_any_number(once):
     once.flags += ["--keep=1", "--shared=settings.json", "--shared=volume"]
     for number in (1, 2, 3):
@@ -161,7 +159,7 @@ def test_the_other_holds_print_lines_that_lift_them(once):
     assert set(read_tree(once.dest / "set-aside").values()) == {*own.values(), b"replaced the link"}
 
 
-@kinds("deploy", "repository")
+@kinds("server", "repository")
 def test_data_that_leaves_no_room_is_deleted_only_by_the_printed_line(once, small_disk):
     once.dest = small_disk(5) / "dest"
     once.flags += ["--keep=1", "--delete-anyway"]
@@ -216,13 +214,13 @@ def test_large_files_of_the_application_are_not_read_and_block_nothing(follower,
 
 
 @pytest.mark.parametrize("pattern", [".env", "/media/"])
-def test_excluded_files_below_a_path_that_becomes_a_link_are_set_aside(once, server, pattern):
+def test_excluded_files_below_a_path_that_becomes_a_link_are_set_aside(once, pattern):
     once.flags += [f"--exclude={pattern}", "--keep=1"]
     pull(once, release(1) | {"media/logo": b"logo"})
     write_tree(once.current, {"media/deep/.env": b"secret"})
     source = write_tree(once.work / "linked", release(2))
     (source / "media").symlink_to("lib")
-    run("push", source, "--tag=stable", "--move", server=server)
+    once.publish_from(source)
     pull(once)
     assert (once.current / "media").is_symlink() and read_tree(once.current) == release(2)
     assert list(read_tree(once.dest / "set-aside").values()) == [b"secret"]

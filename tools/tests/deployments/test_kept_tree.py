@@ -11,12 +11,13 @@ import pytest
 
 from background_command import BackgroundCommand, held_command
 from broken_disk_shim import SOURCE, shim
-from deployed_machine import DeployingMachine
+from deploy_commands import deploying_once
+from deployed_machine import Machine
 from file_trees import read_tree
 from local_files import write_tree
 from process_usage import usage
 from shared_server import own_keyspace
-from streamdiff_tools import Server, observe, run
+from streamdiff_tools import Server, observe, run, run_json
 
 server = own_keyspace
 
@@ -36,7 +37,7 @@ def quiet(machine):
 
 @pytest.fixture
 def once(tmp_path, server):
-    with DeployingMachine(tmp_path, server, follows=False) as machine:
+    with Machine(tmp_path, server, follows=False) as machine:
         yield machine
 
 
@@ -64,7 +65,7 @@ def edit_unseen(path):
 @pytest.mark.parametrize("files", [4, 500])
 def test_a_rollback_reads_and_writes_no_content(tmp_path, server, files):
     """With 500 files, the next tree is a spare one. The kept trees share a file with one that is pruned."""
-    with quiet(DeployingMachine(tmp_path, server)) as machine:
+    with quiet(Machine(tmp_path, server)) as machine:
         machine.flags += ["--keep=3"]
         early = {"early": random.Random(0).randbytes(SIZE)}
         releases = [release(number, SIZE, files) | (early if number < 4 else {}) for number in (1, 2, 3, 4)]
@@ -87,7 +88,7 @@ def test_a_rollback_reads_and_writes_no_content(tmp_path, server, files):
 
 
 def test_the_server_encodes_a_backward_patch_only_for_a_machine_that_asks(tmp_path):
-    with Server(tmp_path / "data") as own, quiet(DeployingMachine(tmp_path, own)) as machine:
+    with Server(tmp_path / "data") as own, quiet(Machine(tmp_path, own)) as machine:
         deploy_all(machine, release(1), release(2), release(3))
         encoded = observe(own)["counters"]["patches_encoded"]
         move(machine, 2)
@@ -120,7 +121,7 @@ def test_an_edit_during_the_download_of_the_next_version_is_repaired(tmp_path, s
     """The edit comes after the scan, and right after the pull has changed the file's ctime itself."""
     library = shim(tmp_path, SOURCE.with_name("edit_after_call.c"))
     order = tmp_path / "order"
-    with quiet(DeployingMachine(tmp_path, server)) as machine:
+    with quiet(Machine(tmp_path, server)) as machine:
         prefix = ["env", f"LD_PRELOAD={library}", f"EDIT_ORDER={order}"]
         command = BackgroundCommand(tmp_path, *machine.arguments(), server=server, prefix=prefix)
         machine.pulls.append(machine.enter_context(command))
@@ -236,7 +237,7 @@ def test_releases_within_one_second_give_a_file_different_seconds(once):
 
 def test_an_edit_during_the_download_of_an_archive_ends_with_that_version(server, tmp_path):
     dest = tmp_path / "dest"
-    pull = ("pull", dest, "--atomic", "--archive", "--at=@newest", "--delta=never")
+    pull = deploying_once(dest, "--archive", "--delta=never", at="@newest")
 
     def push(number):
         weights = {"weights": random.Random(number).randbytes(600_000)}
@@ -302,10 +303,11 @@ def slow_calls(machine, call, directory):
 @pytest.mark.parametrize("call", ["unlinkat", "linkat"])
 def test_pruning_and_the_spare_tree_yield_to_a_rollback(tmp_path, server, call):
     """Each such call takes 0.3 s, so that 500 of them would outlast the wait for the rollback."""
-    with quiet(DeployingMachine(tmp_path, server)) as machine:
+    with quiet(Machine(tmp_path, server)) as machine:
         first, second = deploy_all(machine, release(1, files=500), release(2, files=500))
         # Only the calls in the oldest tree, or those that link the newest one, are slow.
-        third = machine.publish(release(3, files=500), f"--keyspace={machine.keyspace}-other")["root"][:12]
+        source = write_tree(tmp_path / "third", release(3, files=500))
+        third = run_json("push", source, f"{machine.keyspace}-other", server=server)["root"][:12]
         folder = f".sorting-{first.name}" if call == "unlinkat" else f"000003-v3-{third}"
         with slow_calls(machine, call, machine.dest / "trees" / folder / "lib") as log:
             machine.publish(release(3, files=500))

@@ -7,7 +7,7 @@ import sqlite3
 
 import pytest
 
-from deployed_machine import DeployingMachine, Machine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
@@ -18,7 +18,7 @@ server = own_keyspace
 
 @pytest.fixture
 def machine(tmp_path, server):
-    with DeployingMachine(tmp_path, server) as made:
+    with Machine(tmp_path, server) as made:
         yield made
 
 
@@ -154,7 +154,7 @@ def test_a_database_that_was_left_behind_returns_to_service(machine):
     assert (machine.current / "shop.db").read_bytes() == b"orders" and not machine.warnings()
 
 
-def test_an_atomic_pull_sets_files_aside_too(tmp_path, server):
+def test_a_single_deploy_sets_files_aside_too(tmp_path, server):
     with Machine(tmp_path, server, follows=False) as machine:
         machine.deploy(1)
         first = write_tree(machine.current.resolve(), {"line\nbreak": b"mine"})

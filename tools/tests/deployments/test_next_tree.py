@@ -5,6 +5,7 @@ import os
 import pytest
 
 from background_command import SMALL_MESSAGES
+from deploy_commands import deploying_once
 from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
@@ -51,7 +52,7 @@ def test_a_check_that_edits_the_tree_holds_the_switch(machine):
     machine.deploy(1)
     machine.publish(2)
     check = '--check=echo >> "$STREAMDIFF_TREE/number"'
-    refusal = run("pull", machine.dest, "--atomic", check, server=machine.server, codes=(1,)).stderr
+    refusal = run(*deploying_once(machine.dest, check), server=machine.server, codes=(1,)).stderr
     assert "changes before each switch (edited: number;" in refusal and read_tree(machine.current) == release(1)
 
 
@@ -73,7 +74,7 @@ def test_an_idle_follower_names_changed_modes_and_no_later_tree_has_them(machine
 
 @pytest.mark.parametrize("has_exec", [True, False])
 def test_a_tree_is_built_on_the_last_one_if_the_link_is_gone(machine, has_exec):
-    pull = ("pull", machine.dest, "--atomic", "--exclude=.env", *(["--exec=true"] if has_exec else []))
+    pull = deploying_once(machine.dest, "--exclude=.env", *(["--exec=true"] if has_exec else []))
     machine.publish(release(1, 300_000))
     run(*pull, server=machine.server)
     write_tree(machine.current, {".env": b"secret"})
@@ -86,7 +87,7 @@ def test_a_tree_is_built_on_the_last_one_if_the_link_is_gone(machine, has_exec):
 
 @only("follower")
 def test_a_download_with_exclusions_survives_a_link_that_keeps_failing(machine, server):
-    machine.flags += ["--unattended", "--exclude=.*", *SMALL_MESSAGES]
+    machine.flags += ["--exclude=.*", *SMALL_MESSAGES]
     cuts = RandomCuts(seed=1, limit=1000, least=900_000, most=10**9, most_back=1_000_000)
     with Proxy(server.address, cuts) as proxy:
         machine.route = proxy
@@ -128,7 +129,7 @@ def test_a_failed_check_keeps_its_download_and_gets_the_present_excluded_files(m
 @pytest.mark.parametrize("has_tag", [True, False])
 @only("single", "follower", "repository")
 def test_a_version_that_is_undone_before_its_delay_ends_never_goes_live(machine, has_tag):
-    machine.flags = ["--spread=1s", "--name=web-1", "--exec-grace=10m", *(["--at=stable"] if has_tag else [])]
+    machine.flags = ["--spread=1s", "--name=web-1", "--exec-grace=10m", *([] if has_tag else ["--or-newest"])]
     machine.deploy(1)
     gate = hold_check(machine, 2)
     machine.publish(1)
@@ -142,13 +143,12 @@ def test_a_version_that_is_undone_before_its_delay_ends_never_goes_live(machine,
 
 
 @only("follower")
-def test_a_waiting_follower_fetches_a_newer_version_at_once_and_drops_it_at_a_revert(machine, server):
+def test_a_waiting_follower_fetches_a_newer_version_at_once_and_drops_it_if_the_live_content_returns(machine):
     machine.flags += ["--spread=1000h", "--name=web-1"]
     machine.deploy(1)
     for number in (2, 3):
         machine.publish(number)
         machine.says(f"v{number} is ready; --spread delays the switch")
     machine.says("v2 is not deployed, because a newer version takes its place")
-    run("version", "revert", "v1", server=server)
-    machine.move(4)
+    machine.publish(1)
     assert not machine.result(4)["switched"] and machine.ran("exec") == [1]

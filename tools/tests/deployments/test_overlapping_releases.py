@@ -13,7 +13,6 @@ server = own_keyspace
 @pytest.fixture(params=["server"])
 def machine(request, tmp_path, server):
     with Machine(tmp_path, server if request.param == "server" else None) as made:
-        made.flags += ["--rollback-on-failure", "--unattended"]
         yield made
 
 
@@ -99,7 +98,7 @@ def test_a_good_tree_stays_until_the_source_answers(machine, server, is_withdraw
         link = machine.work / "link"
         link.symlink_to("repo")
         machine.route = machine.server and proxy
-        machine.flags += [] if machine.server else ["--repo", link]
+        machine.source = [] if machine.server else ["--from", link]
         machine.deploy(1)
         gate = hold(machine, "check", 2)
         link.unlink()

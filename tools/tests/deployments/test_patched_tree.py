@@ -10,6 +10,7 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from loop_disk import CannotMountError, LoopDisk
@@ -31,7 +32,7 @@ def served(tmp_path_factory):
 
 
 def pull(dest, step):
-    return ("pull", dest, "--atomic", f"--at=v{step + 1}")
+    return ("deploy", "default", dest, f"--at=v{step + 1}")
 
 
 def assert_live(dest, step):
@@ -87,7 +88,7 @@ def test_repeated_pieces_holes_and_new_directories(server, tmp_path):
         source = write_tree(tmp_path / name, files)
         (source / "ro").chmod(0o555)
         run("push", source, "--atomic", server=server)
-        result = run_json("pull", tmp_path / "dest", "--atomic", server=server)
+        result = run_json(*deploying_once(tmp_path / "dest"), server=server)
     current = tmp_path / "dest/current"
     assert result["patches"] == 1 and read_tree(current) == new
     assert (current / "image").stat().st_blocks * 512 < 1_000_000 and (current / "ro").stat().st_mode & 0o777 == 0o555
@@ -170,11 +171,11 @@ def test_a_lack_of_space_never_leads_to_a_larger_download(tmp_path, server, ngin
     repository = ["--repo", nginx.root / "repo", "--sign-key", tmp_path / "key"]
     run("repo", "init", *repository[1:])
     with Proxy(server.address if source == "server" else nginx.port) as proxy:
-        web = [f"--repo=http://{proxy.address}/repo", f"--trust={tmp_path}/key.pub"]
+        web = [f"--from=http://{proxy.address}/repo", f"--trust={tmp_path}/key.pub"]
 
         def deploy(*codes):
             place = ["--server", proxy.address] if source == "server" else web
-            return run("pull", disk / "dest", "--atomic", "--keep=1", *place, codes=codes)
+            return run(*deploying_once(disk / "dest", "--keep=1", *place), codes=codes)
 
         def publish(step):
             files = write_tree(tmp_path / "source", {"model": weights(1, 6_000_000, step, spacing=2000)})
@@ -195,15 +196,16 @@ def test_a_lack_of_space_never_leads_to_a_larger_download(tmp_path, server, ngin
     assert read_tree(disk / "dest/current") == read_tree(tmp_path / "source")
 
 
-@pytest.mark.parametrize("flags", [["--atomic"], []])
-def test_files_that_move_into_directories_of_their_names_cost_only_a_patch(tmp_path, server, flags):
+@pytest.mark.parametrize("deploys", [True, False])
+def test_files_that_move_into_directories_of_their_names_cost_only_a_patch(tmp_path, server, deploys):
     """The patch is written in batches, so a directory has the old name before the rest of the file is read."""
     content = random.Random(1).randbytes(5_000_000)
     old = {"app": content, "tool": content[::-1], "twin": content[::-1]}
     new = {"app/app": content, "tool/tool": content[::-1] + b"edit", "twin/twin": content[::-1] + b"other"}
+    command = deploying_once(tmp_path / "dest") if deploys else ["pull", tmp_path / "dest"]
     for name, files in (("old", old), ("new", new)):
         run("push", write_tree(tmp_path / name, files), "--atomic", "--delete-anyway", server=server)
-        result = run_json("pull", tmp_path / "dest", *flags, "--delete-anyway", server=server)
+        result = run_json(*command, "--delete-anyway", server=server)
     assert (result["patches"], result.get("patch_failure")) == (1, None) and result["bytes_received"] < 100_000
-    is_equal = read_tree(tmp_path / ("dest/current" if flags else "dest")) == new
+    is_equal = read_tree(tmp_path / ("dest/current" if deploys else "dest")) == new
     assert is_equal

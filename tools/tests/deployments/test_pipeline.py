@@ -53,20 +53,8 @@ def test_two_pipelines_race_while_the_leader_is_killed(group, authority, outside
     with contextlib.ExitStack() as stack:
         address = stack.enter_context(outside.load_balancer(tmp_path, [each.address for each in group.replicas]))
         for name, more in (("canary", ("--check", check, "--exec-grace=5m")), ("stable", ())):
-            flags = (
-                "--atomic",
-                "--follow",
-                "--unattended",
-                "--at",
-                name,
-                "--keyspace=site",
-                "--server",
-                address,
-                *more,
-            )
-            stack.enter_context(
-                outside(BackgroundCommand, tmp_path, "pull", tmp_path / name, *flags, *authority["fleet"].flags)
-            )
+            deploy = ("deploy", f"site:{name}", tmp_path / name, "--server", address, *more)
+            stack.enter_context(outside(BackgroundCommand, tmp_path, *deploy, *authority["fleet"].flags))
 
         def start(name):
             write_tree(tmp_path / name / "site", {"page": name.encode()})
@@ -104,14 +92,13 @@ def test_two_pipelines_race_while_the_leader_is_killed(group, authority, outside
 def test_an_operator_of_one_keyspace_has_no_other_right_on_either_member(group, authority, outside, tmp_path):
     leader, follower = group.leader(), group.followers()[0]
     source = write_tree(tmp_path / "source", {"page": b"second"})
-    actions = (
-        f"push {source} --tag stable --move",
-        "version rollback stable",
-        "version tag v1 canary --move",
-        "version untag canary",
-        "version keep 5",
-        "rollout forget --silent",
-    )
+    # A rollback needs a previous version before it needs a right.
+    run("publish", write_tree(tmp_path / "other", {"page": b"other"}), "other", server=group)
+
+    def actions(name):
+        named = ("version tag v1 canary --move", "version untag canary", "version keep 5", "rollout forget --silent")
+        return [f"publish {source} {name}", f"rollback {name}", *(f"{each} --keyspace={name}" for each in named)]
+
     with outside.route_to(follower.address) as door:
         door.client_flags = authority["ci"].flags
 
@@ -120,11 +107,11 @@ def test_an_operator_of_one_keyspace_has_no_other_right_on_either_member(group, 
             assert done.returncode == 0 or "permission denied" in done.stderr, done.stderr
             return done.returncode == 5
 
-        assert [each for each in actions if is_denied(f"{each} --keyspace=site")] == []
-        forbidden = [f"{each} --keyspace=other" for each in actions]
+        assert [each for each in actions("site") if is_denied(each)] == []
+        forbidden = actions("other")
         forbidden += ["drop site --yes", "snapshot create", f"transfer-leader {follower.number}", "verify --group"]
         assert [each for each in forbidden if not is_denied(each)] == []
-        assert "by ci from 127.0.0.1: version rollback stable --keyspace site" in leader.log_text()
+        assert "by ci from 127.0.0.1: version tag v1 canary --move --keyspace site" in leader.log_text()
         for member in (leader, follower):
             for role in ("writer", "operator"):
                 member.roles.write_text(f"{role} site = ci\n")

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from deployed_machine import DeployingMachine, Machine, release
+from deployed_machine import Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
@@ -16,7 +16,7 @@ server = own_keyspace
 
 @pytest.fixture
 def machine(tmp_path, server):
-    with DeployingMachine(tmp_path, server) as made:
+    with Machine(tmp_path, server) as made:
         # No link may go only because its tree does.
         made.flags += ["--keep=9"]
         yield made
@@ -104,13 +104,13 @@ def test_it_names_a_candidate_only_once_the_channel_has(machine):
     assert previous(machine) == 3
 
 
-def test_a_single_pull_from_a_repository_keeps_it_too(tmp_path):
+def test_a_single_deploy_from_a_repository_keeps_it_too(tmp_path):
     with Machine(tmp_path, None, follows=False) as machine:
         machine.deploy(1)
         machine.mark("fail-exec-2")
-        assert machine.deploy(2)["exec_failure"] and previous(machine) == 1
+        assert machine.deploy(2)["rolled_back"] and previous(machine) is None
         machine.deploy(3)
-        assert previous(machine) is None
+        assert previous(machine) == 1
         machine.deploy(4)
         assert previous(machine) == 3
         machine.flags += ["--keep=1"]

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from deployed_machine import DeployingMachine
+from deployed_machine import Machine
 from manual_pages import MANUAL, section
 from object_stores import LoopbackServer, Nginx
 from page_examples import steps_of
@@ -26,7 +26,7 @@ class PHP(LoopbackServer):
 
 @pytest.fixture
 def machine(tmp_path, server):
-    with DeployingMachine(tmp_path, server) as made:
+    with Machine(tmp_path, server) as made:
         made.commands = list
         yield made
 

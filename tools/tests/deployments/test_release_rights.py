@@ -22,15 +22,15 @@ def machine(tmp_path, server):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give a directory to another group")
-@pytest.mark.parametrize("mode", [["--atomic"], []], ids=["atomic", "plain"])
-def test_new_entries_keep_getting_the_group_of_the_destination(machine, server, mode):
+@pytest.mark.parametrize("deploys", [True, False], ids=["deploy", "pull"])
+def test_new_entries_keep_getting_the_group_of_the_destination(machine, server, deploys):
     machine.dest.mkdir()
     os.chown(machine.dest, -1, GROUP)
     machine.dest.chmod(0o2775)
-    tree = machine.current if mode else machine.dest
+    tree = machine.current if deploys else machine.dest
     for number in (1, 2, 3):
         machine.publish(release(number) | {f"lib/new-{number}": b"x", f"lib/deep/{number}/page": b"x"})
-        run("pull", machine.dest, *mode, server=server)
+        run(*(machine.arguments() if deploys else ["pull", machine.dest]), server=server)
         assert {path.stat().st_gid for path in [tree, *tree.rglob("*")]} == {GROUP}
     run("verify", tree, server=server)
 
@@ -47,7 +47,7 @@ def test_a_set_user_id_bit_ends_with_its_tree(machine, pushing):
         (machine.current / name).chmod(0o4644)
     # Unchanged times keep the archive's files linked.
     (machine.work / "source/number").write_bytes(b"2")
-    run("push", machine.work / "source", "--tag=stable", "--move", *pushing, server=machine.server)
+    machine.publish_from(machine.work / "source", *pushing)
     machine.sync()
     assert machine.result(2)["switched"] and not with_bit(machine.dest)
     (machine.current / "lib/1").chmod(0o4644)

@@ -38,7 +38,7 @@ def test_a_rollback_skips_failed_versions_that_would_have_displaced_the_good_one
     assert "from v4 to v1" in done.stdout and "skipped v3, v2 (failed" in done.stderr
     assert fleet.live("web") == "one"
     assert ask("version", "moves", "stable")["moves"][0]["rollback"]
-    assert "already rolled back" in command("version", "rollback", "stable", "--keyspace=site", code=5).stderr
+    assert "already rolled back" in command("rollback", "site", code=5).stderr
     ask("version", "untag", "stable", "--yes")
     assert retained() == [4]
 
@@ -111,8 +111,8 @@ def test_promote_takes_only_a_proven_version_that_was_not_withdrawn(fleet):
     assert "promoted site v2 to stable" in command("promote", "site").stdout
     assert "nothing changed" in command("promote", "site").stdout
     assert "streamdiff rollback site:canary --to v1" in command("rollback", "site").stderr
-    assert "--if-version v2" in command("promote", "site", code=5).stderr
-    assert json.loads(command("promote", "site", "--if-version=v2", "--json").stdout)["promoted"]
+    assert "--allow withdrawn" in command("promote", "site", code=5).stderr
+    assert json.loads(command("promote", "site", "--allow=withdrawn", "--json").stdout)["promoted"]
     fleet.publish("hotfix")
     assert "older than v3" in command("promote", "site", code=5).stderr
     fleet.publish("bad", to="site:canary", code=1)

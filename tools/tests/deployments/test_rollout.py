@@ -10,6 +10,8 @@ import pytest
 
 from background_command import BackgroundCommand
 from certificates import Authority
+from channels import push_to_channel
+from deploy_commands import deploying, deploying_once
 from local_files import write_tree
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
@@ -34,8 +36,20 @@ class Site:
         source = write_tree(self.work / "source", files | dict.fromkeys(extra, b""))
         return run_json("push", source, "--atomic", *flags, server=self.server)["root"]
 
-    def pull(self, name, *flags, code=0):
-        return run("pull", self.work / name, "--atomic", "--name", name, *flags, server=self.server, codes=(code,))
+    def release(self, channel, extra=()):
+        """Moves the channel to a new version, and returns its root."""
+        root = self.publish(extra=extra)
+        run("version", "tag", f"v{self.pushes}", channel, "--move", server=self.server)
+        return root
+
+    def deploy_once(self, name, *flags, code=0, keyspace="default", at=None):
+        words = deploying_once(self.work / name, "--name", name, *flags, name=keyspace, at=at)
+        return run(*words, server=self.server, codes=(code,))
+
+    def deploy(self, dest, *flags, channel=None, server=None):
+        path = self.work / dest
+        words = ("deploy", f"default:{channel}", path, *flags) if channel else deploying(path, *flags)
+        return BackgroundCommand(self.work, *words, server=server or self.server)
 
     def follow(self, dest, *flags, server=None):
         return BackgroundCommand(self.work, "pull", self.work / dest, "--follow", *flags, server=server or self.server)
@@ -81,15 +95,14 @@ def reporter(channel):
 def test_a_failed_canary_fails_only_the_wait_for_its_version(site):
     site.publish("--tag", "stable")
     run("version", "tag", "v1", "canary", server=site.server)
-    flags = ("--atomic", *CHECK, *EXEC)
     with (
-        site.follow("canary", *flags, "--at", "canary", "--name", "canary-1"),
-        site.follow("web", *flags, "--at", "stable", "--name", "web-1"),
+        site.deploy("canary", *CHECK, *EXEC, "--name", "canary-1", channel="canary"),
+        site.deploy("web", *CHECK, *EXEC, "--name", "web-1", channel="stable"),
     ):
         assert site.outcome("v1", 2) == "done"
         assert site.wait("stable", 2, timeout="0s")["running"] == 1
 
-        site.publish("--tag", "canary", "--move", extra=["bad-check"])
+        site.release("canary", extra=["bad-check"])
         [failure] = site.wait("canary", 1)["failures"]
         assert (failure["name"], failure["check"], brief(failure)) == (
             "canary-1",
@@ -103,11 +116,13 @@ def test_a_failed_canary_fails_only_the_wait_for_its_version(site):
         text = run("rollout", "status", server=site.server).stdout
         assert "2 machines (1 failed, 1 current)" in text and "check of v2" in text and "web-1" not in text
 
-        site.publish("--tag", "canary", "--move", extra=["bad-exec"])
+        site.release("canary", extra=["bad-exec"])
         [failure] = site.wait("canary", 1)["failures"]
-        assert (failure["check"], failure["exec"], brief(failure)) == ("passed", "failed", ("failed", 3, ("exec", 3)))
+        assert (failure["name"], brief(failure)[2]) == ("canary-1", ("exec", 3))
+        gone_back = ("failed", 1, ("exec", 3))
+        wait_until(lambda: brief(site.machines()["canary-1"]) == gone_back, 90, "the way back", 0.2)
 
-        root = site.publish("--tag", "canary", "--move")
+        root = site.release("canary")
         assert site.outcome("canary", 1) == "done"
         run("version", "tag", "v4", "stable", "--move", server=site.server)
         assert site.outcome("stable", 1) == "done"
@@ -119,13 +134,13 @@ def test_a_wait_after_a_rollback_does_not_count_a_machine_that_is_still_deployin
     site.publish("--tag", "stable")
     release = site.work / "release"
     slow = ("--exec", f'while test -e "$STREAMDIFF_TREE/slow" && test ! -e {release}; do sleep 0.1; done')
-    with site.follow("web", "--atomic", "--at", "stable", "--name", "web", "--exec-grace", "5m", *slow) as follower:
+    with site.deploy("web", "--name", "web", "--exec-grace", "5m", *slow, channel="stable") as follower:
         assert site.outcome("stable", 1) == "done"
-        site.publish("--tag", "stable", "--move", extra=["slow"])
+        site.release("stable", extra=["slow"])
         follower.wait_until(lambda: site.machines()["web"]["changing"], "the report of the switch")
         assert brief(site.machines()["web"]) == ("behind", 2, None)
         assert site.outcome("v2", 1, timeout="0s") == "timeout"
-        run("version", "rollback", "stable", server=site.server)
+        run("rollback", "default", "--no-wait", server=site.server)
         assert site.outcome("stable", 1, timeout="0s") == "timeout"
         release.touch()
         assert site.outcome("stable", 1) == "done"
@@ -137,10 +152,10 @@ def test_a_follower_that_has_ended_stays_failed_after_a_rollback(site):
     with site.follow("web", "--at", "stable", "--name", "web") as follower:
         assert site.outcome("stable", 1) == "done"
         (site.work / "empty").mkdir()
-        run("push", site.work / "empty", "--atomic", "--delete-anyway", "--tag", "stable", "--move", server=site.server)
+        push_to_channel(site.work / "empty", "stable", "--delete-anyway", server=site.server)
         assert follower.process.wait(60) == 5
     assert site.outcome("stable", 1) == "failed"
-    run("version", "rollback", "stable", server=site.server)
+    run("rollback", "default", "--no-wait", server=site.server)
     web = site.machines()["web"]
     assert (brief(web), web["stopped"], web["changing"]) == (("failed", 1, ("held", 2)), True, False)
     assert site.outcome("stable", 1, timeout="0s") == "timeout"
@@ -153,18 +168,18 @@ def test_a_member_without_reports_answers_once_it_has_started(site, all_stubs):
         wait_until(lambda: not next(stub.Collect(request, timeout=60)).starting, 120, "the end of the start", 1)
 
 
-def test_a_single_pull_reports_what_it_leaves_running(site):
+def test_a_single_deploy_reports_what_it_leaves_running(site):
     root = site.publish()
     for name in ("checked", "guarded", "old"):
-        site.pull(name, "--exclude", "lib" if name == "checked" else "nothing")
-    site.pull("dry", "--dry-run")
+        site.deploy_once(name, "--exclude", "lib" if name == "checked" else "nothing")
+    site.deploy_once("dry", "--dry-run")
     run("pull", site.work / "plain", server=site.server)
     site.publish(extra=["bad-check"])
-    site.pull("checked", *CHECK, "--exclude", "lib", code=1)
+    site.deploy_once("checked", *CHECK, "--exclude", "lib", code=1)
     write_tree(site.work / "guarded/current", {f"mine-{n}": b"%d" % n for n in range(20)})
-    site.pull("guarded", code=5)
-    site.pull("new", *CHECK, code=1)
-    site.pull("pinned", "--at", "v1")
+    site.deploy_once("guarded", code=5)
+    site.deploy_once("new", *CHECK, code=1)
+    site.deploy_once("pinned", at="v1")
     machines = site.machines()
     assert {name: brief(each) for name, each in machines.items()} == {
         "checked": ("failed", 1, ("check", 2)),
@@ -179,7 +194,7 @@ def test_a_single_pull_reports_what_it_leaves_running(site):
 
 def test_followers_of_one_host_and_of_parts_count_separately(site):
     site.publish()
-    with site.follow("part", "--path", "app"), site.follow("most", "--atomic", "--exclude", "page"), site.follow("all"):
+    with site.follow("part", "--path", "app"), site.deploy("most", "--exclude", "page"), site.follow("all"):
         assert site.outcome("v1", 3) == "done"
         # Only one of the three has anything to fetch.
         root = site.publish()
@@ -203,7 +218,7 @@ def test_followers_that_share_a_name_are_warned(site):
 
 def test_a_number_from_before_a_drop_names_other_content(site):
     site.publish()
-    site.pull("once")
+    site.deploy_once("once")
     with site.follow("follower", "--name", "follower") as follower:
         assert site.outcome("v1", 2) == "done"
         run("drop", "default", "--yes", server=site.server)
@@ -227,7 +242,7 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
             arguments = ("pull", tmp_path / f"m{number}", "--follow", "--name", f"m{number}", "--server", servers)
             stack.enter_context(BackgroundCommand(tmp_path, *arguments))
         assert site.outcome("v1", 3) == "done"
-        Site(tmp_path, leader).pull("once")
+        Site(tmp_path, leader).deploy_once("once")
         current = 'rollout_machines{channel="",keyspace="default",state="current"}'
         for member in group.replicas:
             wait_until(lambda member=member: metrics(member).get(current) == 4, 60, "the group's machines")
@@ -278,8 +293,8 @@ def test_identities_keep_their_own_reports_within_their_keyspaces(tmp_path, all_
         site.publish("--keyspace", "secret")
         for name in ("alice", "bob"):
             server.client_flags = authority[name].flags
-            site.pull("web")
-        site.pull("hidden", "--keyspace", "secret")
+            site.deploy_once("web")
+        site.deploy_once("hidden", keyspace="secret")
         server.client_flags = authority["alice"].flags
         found = [(each["name"], each["identity"]) for each in site.status()["machines"]]
         assert found == [("web", "alice"), ("web", "bob")]
@@ -319,8 +334,8 @@ def test_reports_are_bounded_text_and_a_long_list_comes_in_pages(site, all_stubs
     ("arguments", "message"),
     [
         ("pull copy --follow --name web --repo repo", "readers of a repository do not report"),
-        ("pull copy --name web", "needs --follow or --atomic"),
-        (f"pull copy --atomic --name {'x' * 129}", "1 to 128 bytes"),
+        ("pull copy --name web", "--name needs --follow"),
+        (f"deploy site copy --name {'x' * 129}", "1 to 128 bytes"),
         ("rollout wait 12 --count 1", "write it as v12"),
         ("rollout wait v12 --count 0", "at least 1"),
         ("rollout wait v12", "either --count or --all"),

@@ -14,7 +14,7 @@ from test_rollout import Site
 def machine(tmp_path, server):
     """A follower with a long interval that has gone back from v2."""
     with Machine(tmp_path, server) as machine:
-        machine.flags += ["--unattended", "--rollback-on-failure", "--name=web", "--interval=1h"]
+        machine.flags += ["--name=web", "--interval=1h"]
         machine.deploy(1)
         machine.mark("fail-exec-2")
         assert machine.deploy(2)["rolled_back"]
@@ -57,8 +57,8 @@ def test_a_follower_that_is_offline_retries_when_it_returns(machine):
 def test_machines_that_cannot_retry_are_named(tmp_path, server):
     site = Site(tmp_path, server)
     site.publish()
-    site.pull("once", "--check", "false", code=1)
-    site.pull("healthy")
+    site.deploy_once("once", "--check", "false", code=1)
+    site.deploy_once("healthy")
     done = run("rollout", "retry", "once", "healthy", "--json", server=server, codes=(1,))
     result = json.loads(done.stdout)
     assert (result["asked"]["count"], result["single_pulls"]["names"], result["unknown"]) == (0, ["once"], ["healthy"])

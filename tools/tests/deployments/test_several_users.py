@@ -10,6 +10,7 @@ import pytest
 
 from atomic_pushes import history, pulled
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
@@ -30,12 +31,12 @@ def give_away(*paths):
 
 @pytest.fixture
 def deploy(server, tmp_path):
-    """Publishes another version, pulls it to `dest`, and returns the pull's messages."""
+    """Publishes another version, deploys it to `dest`, and returns the messages."""
 
     def deploy(*flags, code=0):
         files = {f"{name}/file": name.encode() for name in "abyz"} | {"page": b"%d" % next(numbers)}
         run("push", write_tree(tmp_path / "source", files), "--atomic", server=server)
-        command = [*UNPRIVILEGED, BINARY, "pull", tmp_path / "dest", "--atomic", "--server", server.address, *flags]
+        command = [*UNPRIVILEGED, BINARY, *deploying_once(tmp_path / "dest"), "--server", server.address, *flags]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120)
         assert done.returncode == code, done.stderr
         return done.stderr
@@ -160,5 +161,5 @@ def test_the_lock_file_that_root_makes_belongs_to_the_owner_of_the_deployment(de
     lock.unlink()
     give_away(lock.parent)
     run("push", write_tree(tmp_path / "source", {"page": b"new"}), "--atomic", server=server)
-    run("pull", tmp_path / "dest", "--atomic", server=server)
+    run(*deploying_once(tmp_path / "dest"), server=server)
     assert lock.owner() == OTHER

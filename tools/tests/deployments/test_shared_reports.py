@@ -17,11 +17,12 @@ def test_two_members_gate_retry_and_forget(group, tmp_path):
     site = Site(tmp_path, first)
     site.publish()
     outage = tmp_path / "outage"
-    with deploy(site, "web", "--exec", f"test ! -e {outage}", "--interval=5m", server=group):
+    command = f"test $STREAMDIFF_VERSION = 1 || test ! -e {outage}"
+    with deploy(site, "web", "--exec", command, "--interval=5m", server=group):
         with deploy(site, "retired", "--interval=1s", server=third):
             assert site.outcome("v1", 2) == "done"
         wait_until(lambda: site.status()["complete"], 90, "the end of the members' start", 1)
-        Site(tmp_path, third).pull("once", "--check", "false", code=1)
+        Site(tmp_path, third).deploy_once("once", "--check", "false", code=1)
         third.kill()
 
         failed = json.loads(wait_for_all(site, "--json", code=1).stdout)
@@ -92,7 +93,7 @@ def test_the_others_take_over_the_reports_of_a_removed_member(group, tmp_path):
     site = Site(tmp_path, first)
     site.publish()
     group.agreed()
-    Site(tmp_path, third).pull("once")
+    Site(tmp_path, third).deploy_once("once")
     wait_until((first.data_dir / "rollout-copies").exists, 60, "the copy")
     third.kill()
     eventually("member", "remove", third.number, server=group)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from deployed_machine import DeployingMachine
+from deployed_machine import Machine
 from file_trees import read_tree
 from shared_server import own_keyspace
 from streamdiff_tools import run
@@ -21,7 +21,7 @@ SIDE_FILES = {f"{NAME}-shm", f"{NAME}-wal"}
 
 @pytest.fixture
 def machine(tmp_path, server):
-    with DeployingMachine(tmp_path, server) as made:
+    with Machine(tmp_path, server) as made:
         made.commands = list
         yield made
 

@@ -1,4 +1,4 @@
-"""An idle atomic follower links its next tree in advance. The update must still see all that has happened since."""
+"""An idle `deploy` links its next tree in advance. The update must still see all that has happened since."""
 
 import collections
 import os
@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from deployed_machine import Machine
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
-from streamdiff_tools import BINARY, run, run_json, wait_until
+from streamdiff_tools import BINARY, run, wait_until
 
 server = own_keyspace
 
@@ -65,10 +66,9 @@ def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
     machine.deploy(release(1))
     machine.pull.process.wait(90)
     machine.follows = True
-    following = ["--follow", *(["--interval=100ms"] if machine.place else [])]
     # With -D, the process that the test ends is the follower itself.
     prefix = [*traced(log), "-D"]
-    follower = BackgroundCommand(tmp_path, *machine.arguments(), *following, server=machine.server, prefix=prefix)
+    follower = BackgroundCommand(tmp_path, *machine.arguments(), server=machine.server, prefix=prefix)
     machine.pulls.append(machine.enter_context(follower))
     machine.result(1)
     for number in (2, 3):
@@ -91,12 +91,12 @@ def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
     assert read_tree(machine.current) == release(2)
 
 
-def test_a_single_pull_looks_at_each_file_four_times(machine, tmp_path):
+def test_a_single_deploy_looks_at_each_file_four_times(machine, tmp_path):
     machine.follows = False
     machine.deploy(release(1))
     machine.pull.process.wait(90)
     machine.publish(release(2))
-    command = [BINARY, "pull", machine.dest, "--atomic", "--server", machine.server.address]
+    command = [BINARY, *deploying_once(machine.dest), "--server", machine.server.address]
     subprocess.run([*traced(tmp_path / "calls"), *command], check=True)
     calls = calls_before_switch((tmp_path / "calls").read_text())
     assert (calls["newfstatat"] + calls["statx"], calls["linkat"], calls["openat"]) == (4 * FILES, FILES, 0)
@@ -197,7 +197,7 @@ def test_an_archive_keeps_its_links_and_times(machine):
     os.link(source / "d0/f0", source / "twin")
     for number in (1, 2):
         write_tree(source, {"number": b"%d" % number})
-        run_json("push", source, "--archive", "--atomic", "--tag=stable", "--move", server=machine.server)
+        machine.publish_from(source, "--archive")
         machine.sync()
         machine.result(number)
         assert spares(machine)
@@ -224,11 +224,11 @@ def test_no_spare_tree_outlives_a_clean_end_or_the_next_switch(machine):
     assert not spares(machine) and len(os.listdir(machine.dest / "trees")) == 2
 
 
-def test_a_follower_goes_on_after_another_pull_has_switched(machine):
+def test_a_follower_goes_on_after_another_deploy_has_switched(machine):
     machine.deploy(release(1))
     assert spares(machine)
     run("push", write_tree(machine.work / "other", release(2)), "--atomic", server=machine.server)
-    run("pull", machine.dest, "--atomic", "--wait=90s", server=machine.server)
+    run(*deploying_once(machine.dest, "--wait=90s"), server=machine.server)
     machine.deploy(release(3))
     assert read_tree(machine.current) == release(3) and spares(machine)
 
@@ -241,7 +241,7 @@ def test_a_disk_without_room_for_a_spare_tree_costs_only_time(machine, tmp_path)
     script = f'mount -t tmpfs -o nr_inodes={FILES + 100} none {machine.dest} && exec "$@"'
     machine.publish(release(1))
     prefix = ["unshare", "-m", "sh", "-c", script, "sh", *traced(tmp_path / "calls"), "-D"]
-    with BackgroundCommand(tmp_path, *machine.arguments(), "--follow", server=machine.server, prefix=prefix) as pull:
+    with BackgroundCommand(tmp_path, *machine.arguments(), server=machine.server, prefix=prefix) as pull:
         pull.wait_until(pull.lines, "the result")
         dest = Path(f"/proc/{pull.process.pid}/root{machine.dest}")
         assert "ENOSPC" in (tmp_path / "calls").read_text()

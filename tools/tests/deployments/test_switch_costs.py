@@ -9,12 +9,11 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import SOURCE, shim
-from deployed_machine import DeployingMachine
+from deployed_machine import Machine
 from file_trees import read_entries, read_tree
 from local_files import write_tree
 from loop_disk import FORMATS, CannotMountError, LoopDisk
 from shared_server import own_keyspace
-from streamdiff_tools import run
 
 server = own_keyspace
 
@@ -39,7 +38,7 @@ def disk(request, tmp_path):
 
 @pytest.fixture
 def machine(tmp_path, server, disk):
-    with DeployingMachine(tmp_path, server) as made:
+    with Machine(tmp_path, server) as made:
         made.dest = disk.path / "dest"
         yield made
 
@@ -106,7 +105,7 @@ def test_an_edit_next_to_a_link_or_an_unlink_is_undone(tmp_path, server, files):
     """A small tree is linked during the build, and a large one after the pruning."""
     library = shim(tmp_path, SOURCE.with_name("edit_after_call.c"))
     order = tmp_path / "order"
-    with DeployingMachine(tmp_path, server) as machine:
+    with Machine(tmp_path, server) as machine:
         start(machine, "env", f"LD_PRELOAD={library}", f"EDIT_ORDER={order}")
         machine.deploy(release(1, files))
         machine.deploy(release(2, files))
@@ -147,7 +146,7 @@ class PowerCuts:
     def publish(self, number):
         source = write_tree(self.machine.work / f"source-{number}", release(number, self.files))
         (source / "link").symlink_to(f"new{number}/file")
-        run("push", source, "--atomic", "--tag=stable", "--move", server=self.machine.server)
+        self.machine.publish_from(source)
 
     def follow(self, number, commits, kill_at=None):
         """With `commits`, another program's sync writes the names at each step, but not the machine's data."""

@@ -1,4 +1,4 @@
-"""A follower outlives trouble, and with `--unattended` also refusals. `DeploymentTests` has the rules."""
+"""A follower outlives trouble, and `deploy` also outlives refusals. `DeploymentTests` has the rules."""
 
 import contextlib
 import shutil
@@ -10,19 +10,19 @@ import h2.connection
 import h2.events
 import pytest
 
+from background_command import BackgroundCommand
 from certificates import Authority, replace_file
 from deployed_machine import Machine, release
 from file_trees import read_tree
 from streamdiff_tools import Server, run, run_json
 from tcp_proxy import Proxy
 
-HOLD = "without --unattended lifts the hold"
+HOLD = "`deploy --once --accept-loss` lifts the hold"
 
 
 @pytest.fixture
 def machine(tmp_path, server):
     with Machine(tmp_path, server) as made:
-        made.flags += ["--unattended"]
         yield made
 
 
@@ -35,15 +35,14 @@ def secured(tmp_path):
         yield made, authority
 
 
-def pull_by_hand(machine, *flags):
-    def has_worked():
-        done = run(
-            "pull", machine.dest, "--atomic", "--at=stable", *machine.place, *flags, server=machine.server, codes=(0, 5)
-        )
-        assert done.returncode == 0 or "another pull" in done.stderr
-        return done.returncode == 0
+def lift_hold(machine, *flags):
+    deploy = ("deploy", machine.keyspace, machine.dest, "--once", "--accept-loss", "--wait=90s")
+    run(*deploy, *machine.source, *flags, server=machine.server)
 
-    machine.wait(has_worked, "the lock")
+
+def plain_follower(machine, server):
+    flags = ("--follow", "--at=stable", "--json", "--name=copy", *machine.flags)
+    return BackgroundCommand(machine.work, "pull", machine.work / "copy", *flags, server=server)
 
 
 @contextlib.contextmanager
@@ -81,31 +80,42 @@ def test_any_follower_outlives_what_answers_in_place_of_its_server(secured, tmp_
     with Proxy(machine.server.address) as proxy:
         machine.route = proxy
         machine.deploy(1)
+        copy = machine.enter_context(plain_follower(machine, proxy))
+        copy.wait_until(copy.lines, "the first copy")
         for number, (status, identity, reason) in enumerate(impostors, 2):
             with error_page(status, identity) as proxy.target:
                 proxy.cut()
                 machine.says(reason)
-                run("pull", tmp_path / "other", "--follow", *machine.flags, server=proxy, codes=(5,))
+                copy.wait_until(lambda reason=reason: reason in copy.stderr.read_text(), reason)
+                run("pull", tmp_path / "other", "--follow", "--at=stable", *machine.flags, server=proxy, codes=(5,))
                 # The impostor keeps its connections open.
                 proxy.target = machine.server.address
                 machine.deploy(number)
+                copy.wait_until(lambda number=number: copy.lines()[-1]["version"] == number, "the next copy")
     assert len(machine.pulls) == 1
 
 
-def test_a_denied_role_and_a_missing_key_end_only_an_attended_follower(secured):
+def test_a_denied_role_ends_only_a_pull_and_deploy_waits_for_a_missing_key(secured):
+    def states():
+        machines = run_json("rollout", "status", server=machine.server)["machines"]
+        return [each["state"] for each in machines if each["name"] != "copy"]
+
     machine, authority = secured
     machine.deploy(1)
-    replace_file(authority.roles, b"deny = device\n")
-    assert machine.pull.process.wait(90) == 5 and "--unattended" in machine.pull.stderr.read_text()
+    with plain_follower(machine, machine.server) as copy:
+        copy.wait_until(copy.lines, "the first copy")
+        replace_file(authority.roles, b"deny = device\n")
+        assert copy.process.wait(90) == 5
+    machine.says("permission denied")
+    machine.kill()
     key = authority["device"].key.rename(machine.work / "key")
-    machine.flags += ["--unattended"]
     machine.sync()
     machine.says("device.key")
     key.rename(authority["device"].key)
     machine.says("permission denied")
     replace_file(authority.roles, b"reader = device\n")
     machine.deploy(2)
-    machine.reports("current")
+    machine.wait(lambda: states() == ["current"], "the report")
 
 
 def test_it_waits_for_its_server_its_keyspace_and_a_recreated_one(machine, server):
@@ -148,7 +158,7 @@ def lose_the_latest_version(machine, how):
     ("how", "has_tag"), [("export", True), ("export", False), ("unversioned", False), ("repo", True), ("copy", True)]
 )
 def test_it_holds_at_a_restored_server_until_a_version_is_published(machine, how, has_tag):
-    machine.flags = ["--unattended", "--keep=1", *(["--at=stable"] if has_tag else [])]
+    machine.flags = ["--keep=1", *([] if has_tag else ["--or-newest"])]
     lose_the_latest_version(machine, how)
     machine.restart()
     machine.says(HOLD)
@@ -175,10 +185,10 @@ def test_an_operator_can_tag_restored_content(machine, server, is_online):
     machine.wait(lambda: machine.ran("exec") == [1, 2, 1], "the tagged version")
 
 
-@pytest.mark.main_rows("['--at=stable']")
-@pytest.mark.parametrize("selection", [[], ["--at=stable"]], ids=str)
+@pytest.mark.main_rows("stable")
+@pytest.mark.parametrize("selection", [["--or-newest"], []], ids=["or-newest", "stable"])
 def test_an_operator_can_confirm_the_version_of_a_copy(machine, selection):
-    machine.flags = ["--unattended", *selection]
+    machine.flags += selection
     lose_the_latest_version(machine, "copy")
     machine.kill()
     machine.move(None)
@@ -204,7 +214,7 @@ def test_it_goes_on_with_a_restore_of_what_it_runs_but_not_with_another_group(ma
         machine.restart()
         machine.says("another group")
     assert machine.ran("exec") == [1]
-    pull_by_hand(machine)
+    lift_hold(machine)
     machine.deploy(3)
 
 
@@ -217,12 +227,12 @@ def test_the_deletions_of_the_last_hour_hold_after_a_restart(machine):
     machine.deploy(shrunk(2, 24))
     for number, count in ((3, 12), (4, 20)):
         machine.publish(shrunk(number, count))
-        machine.says(HOLD)
+        machine.says("lifts the hold")
         machine.restart()
-        machine.says(HOLD)
+        machine.says("lifts the hold")
     machine.reports("failed", "held")
     assert read_tree(machine.current) == shrunk(2, 24)
-    pull_by_hand(machine)
+    lift_hold(machine, "--delete-anyway")
     machine.deploy(shrunk(5, 19))
 
 
@@ -246,7 +256,6 @@ def test_a_damaged_record_holds_and_new_patterns_need_a_restart(machine):
 def test_dest_remembers_the_head_of_a_repository(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     with Machine(tmp_path, None) as machine:
-        machine.flags += ["--unattended"]
         machine.deploy(1)
         older = (tmp_path / "repo/head").read_bytes()
         machine.deploy(2)
@@ -255,20 +264,14 @@ def test_dest_remembers_the_head_of_a_repository(tmp_path, monkeypatch):
         (tmp_path / "state").rename(tmp_path / "lost")
         machine.says(HOLD)
         assert machine.ran("exec") == [1, 2]
-        pull_by_hand(machine)
+        lift_hold(machine)
         machine.result(1)
         machine.deploy(3)
 
 
 @pytest.mark.parametrize(
-    ("flags", "code", "message"),
-    [
-        ("--atomic --unattended", 64, "needs --follow"),
-        ("--follow --unattended", 64, "needs --atomic"),
-        ("--atomic --rollback-on-failure", 64, "needs --exec"),
-        ("--spread 1m", 64, "needs --atomic"),
-        ("--atomic --follow --unattended --no-delete", 64, "would mix versions"),
-    ],
+    ("flags", "message"),
+    [("--accept-loss", "needs --once"), ("--exec-grace 1s", "needs --exec"), ("--no-delete", "--no-delete")],
 )
-def test_wrong_usage_ends_it(tmp_path, flags, code, message):
-    assert message in run("pull", tmp_path / "dest", *flags.split(), codes=(code,)).stderr
+def test_wrong_usage_ends_it(tmp_path, flags, message):
+    assert message in run("deploy", "site", tmp_path / "dest", *flags.split(), codes=(64,)).stderr

@@ -26,7 +26,6 @@ server = own_keyspace
 @pytest.fixture(params=["single"])
 def machine(request, tmp_path, server):
     with Machine(tmp_path, None if request.param == "repository" else server, request.param != "single") as made:
-        made.flags += ["--rollback-on-failure", *(["--unattended"] if made.follows else [])]
         yield made
 
 

@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from file_trees import read_entries, read_tree
 from local_files import write_tree
 from published_repository import PublishedRepository
@@ -36,8 +37,17 @@ class Origin:
     def push_from(self, source, *flags):
         return run_json("push", source, *self.writing, *flags)
 
+    def deployment(self, dest, *flags):
+        return deploying_once(dest, "--from" if self.is_repository else "--server", *self.reading[1:], *flags)
+
+    def deploy(self, dest, *flags, patches):
+        return self.take(*self.deployment(dest, *flags), patches=patches)
+
     def pull(self, dest, *flags, patches):
-        result = run_json("pull", dest, *self.reading, *flags)
+        return self.take("pull", dest, *self.reading, *flags, patches=patches)
+
+    def take(self, *command, patches):
+        result = run_json(*command)
         assert (result["patches"], result.get("patch_failure")) == (patches, None)
         return result
 
@@ -174,25 +184,25 @@ def test_an_archive_gets_the_times_of_its_directories_back(origin, tmp_path):
 @pytest.mark.main_rows("server")
 def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_path):
     dest, current = tmp_path / "dest", tmp_path / "dest/current"
-    flags = ["--atomic", "--shared", "var/uploads/", "--disposable", "*.pyc", "--exclude", "*.log"]
+    flags = ["--shared", "var/uploads/", "--disposable", "*.pyc", "--exclude", "*.log"]
     origin.push(release(1))
-    origin.pull(dest, *flags, patches=0)
+    origin.deploy(dest, *flags, patches=0)
     for number in (2, 3):
         write_tree(current, LOCAL | {"var/uploads/photo": b"photo", "d1/cache/a.pyc": b"code", "stray": b"stray"})
         origin.push(release(number))
-        assert origin.pull(dest, *flags, patches=1).get("requests", 3) == 3
+        assert origin.deploy(dest, *flags, patches=1).get("requests", 3) == 3
         assert read_tree(current.resolve()).items() >= (release(number) | LOCAL).items()
         assert (current / "var/uploads/photo").read_bytes() == b"photo"
         assert not (current / "stray").exists() and not (current / "d1/cache/a.pyc").exists()
     tree = current.resolve()
     origin.push(release(3) | {"build.log": b"excluded"})
-    origin.pull(dest, *flags, patches=int(origin.is_repository))
+    origin.deploy(dest, *flags, patches=int(origin.is_repository))
     assert current.resolve() == tree and not (dest / "trees/.next").exists() and not (tree / "build.log").exists()
 
 
 @pytest.mark.main_rows("repository")
 def test_a_trusted_mass_deletion_is_deployed_beside_an_excluded_path(origin, tmp_path):
-    command = ("pull", tmp_path / "dest", "--atomic", "--exclude", "*.log", *origin.reading)
+    command = origin.deployment(tmp_path / "dest", "--exclude", "*.log")
     origin.push(release(1) | {"build.log": b"excluded"})
     run(*command)
     rest = {"d1/1": release(2)["d1/1"]}

@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from generated_weights import fine_tuned, numbers, stepped
 from local_files import write_tree
@@ -217,20 +218,21 @@ def test_a_deployment_fetches_the_patch_of_the_next_checkpoint_once(shared, tmp_
     if place == "repository":
         run("repo", "init", tmp_path / "repo")
     model = Keyspace(shared, tmp_path) if place == "server" else Keyspace(None, tmp_path, "--repo", tmp_path / "repo")
-    pull = ("pull", tmp_path / "dest", "--atomic")
+    source = ["--server", shared.address] if place == "server" else ["--from", tmp_path / "repo"]
+    deploy = deploying_once(tmp_path / "dest", *source, name=model.flags[1])
     model.push("old", FIRST, *["--atomic"] * (place == "server"))
-    model.run(*pull)
+    run(*deploy)
     new = checkpoint(1000, fine_tuned(MODEL))
     model.run("push", write_tree(tmp_path / "new", new), "--base", tmp_path / "old")
-    pulled = model.run(*pull)
+    pulled = run_json(*deploy)
     is_equal = read_tree(tmp_path / "dest/current") == new
-    assert is_equal and pulled["patches"] == 1 and pulled["carried"] < 0.37 * len(MODEL)
+    assert is_equal and pulled["patches"] == 1 and pulled["bytes_sent"] + pulled["bytes_received"] < 0.37 * len(MODEL)
 
 
 @pytest.mark.exhaustive
 def test_a_deployment_continues_the_download_of_the_next_checkpoint(shared, tmp_path):
     model, link = Keyspace(shared, tmp_path), Link(tmp_path, shared.address)
-    pull = ("pull", tmp_path / "dest", "--atomic", "--delta", "never", "--codec", "none", *model.flags)
+    pull = deploying_once(tmp_path / "dest", "--delta", "never", "--codec", "none", name=model.flags[1])
     model.push("old", FIRST, "--atomic")
     link.run(*pull)
     new = checkpoint(1000, numbers(99, len(MODEL)))

@@ -11,6 +11,8 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from channels import push_to_channel
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import Link, killed_write, weights
@@ -61,13 +63,16 @@ class Keyspace:
     def command(self, *flags, dest=None):
         return ("pull", dest or self.dest, *self.flags, *flags)
 
+    def deployment(self, *flags, dest=None):
+        return deploying_once(dest or self.dest, *flags, name=self.flags[1])
+
     def pull(self, *flags, dest=None):
         return self.link.run(*self.command(*flags, dest=dest))
 
-    def update(self, old, new, *flags, is_atomic=True):
+    def update(self, old, new, is_atomic=True):
         """Pulls `old`, and then publishes `new`."""
         self.push(old, is_atomic=is_atomic)
-        self.pull(*flags)
+        self.pull()
         self.push(new, is_atomic=is_atomic)
 
     def holds(self, files, dest=None):
@@ -183,7 +188,7 @@ def large(keyspace):
     old, new = ({"weights": weights(1, 5 * MB, step, spacing=4)} for step in (0, 1))
     keyspace.push(old)
     keyspace.pull()
-    keyspace.pull("--atomic", "--exclude=*.log", dest=keyspace.work / "deployed")
+    keyspace.link.run(*keyspace.deployment("--exclude=*.log", dest=keyspace.work / "deployed"))
     keyspace.push(new)
     clean = keyspace.pull("--delta=always", "--delete", dest=write_tree(keyspace.work / "clean", old))
     assert clean.summary["patches"] == 1 and 1.2 * MB < clean.carried < 3.5 * MB
@@ -197,7 +202,7 @@ def test_a_large_patch_continues_after_a_break_and_after_a_kill(keyspace, large)
     assert keyspace.holds(new)
 
     deployed = keyspace.work / "deployed"
-    command = keyspace.command("--atomic", "--exclude=*.log", dest=deployed)
+    command = keyspace.deployment("--exclude=*.log", dest=deployed)
     keyspace.link.kill(MB, *command, once=lambda: saved_bytes(deployed) > 0.8 * MB)
     assert [stat.S_IMODE(path.stat().st_mode) for path in deployed.rglob(SAVED)] == [0o600]
     again = keyspace.link.run(*command)
@@ -310,7 +315,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     with BackgroundCommand(tmp_path, "pull", tmp_path / "a", "--follow", "--at=stable", "--json", server=first) as a:
         a.wait_until(a.lines, "the first round")
         freeze(a.process.pid)
-        run("push", sources[1], "--base", sources[0], "--tag=stable", "--move", server=leader)
+        push_to_channel(sources[1], "stable", "--base", sources[0], server=leader)
         wait_until(lambda: observe(first)["counters"]["patches_fetched"] == 1, 60, "the patch, before the pull asks")
         a.process.send_signal(signal.SIGCONT)
         a.wait_until(lambda: len(a.lines()) == 2, "the second round")
@@ -335,18 +340,19 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
     new = {name: weights(number, sizes[name], chance.choice([0, 1, 1])) for number, name in enumerate(names)}
     new |= {"a/model": weights(9, 900_000, 1), "new/file": chance.randbytes(2000), "a/renamed": new.pop(names[0])}
     del new[names[1]]
-    flags, is_selected = chance.choice(
+    selection, is_selected = chance.choice(
         [
             ((), lambda name: True),
             (("--exclude", "file[23]"), lambda name: not name.endswith(("file2", "file3"))),
             (("--path", "a"), lambda name: name.startswith("a/")),
         ]
     )
-    selection = flags
-    is_atomic = chance.random() < 0.4
-    flags += ("--atomic",) if is_atomic else ("--delete",)
-    tree = keyspace.dest / "current" if is_atomic else keyspace.dest
-    keyspace.update(old, new, *flags)
+    deploys = chance.random() < 0.4
+    command = keyspace.deployment(*selection) if deploys else keyspace.command(*selection, "--delete")
+    tree = keyspace.dest / "current" if deploys else keyspace.dest
+    keyspace.push(old)
+    keyspace.link.run(*command)
+    keyspace.push(new)
     # A file that is renamed into the selection is new to it, also in an undisturbed pull.
     clean = keyspace.pull(*selection, "--delete", dest=write_tree(keyspace.work / "clean", old))
     assert clean.summary["patches"] == 1
@@ -360,7 +366,6 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
         allowed += sizes.get(name, 5000) * 1.02
     if chance.random() < 0.5:
         keyspace.link.environment["TMPDIR"] = "/proc"
-    command = keyspace.command(*flags)
     attempts = []
     if chance.random() < 0.5:
         attempts.append(keyspace.link.kill(chance.randrange(500, 3500), *command))

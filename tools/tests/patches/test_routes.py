@@ -1,10 +1,12 @@
 """Every route of a push, publish or pull gives the same verdict and files. `tools/bench routes` runs 200 seeds."""
 
+import re
 import shutil
 
 import pytest
 
 from background_command import held_command
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
@@ -18,7 +20,7 @@ def test_all_routes_agree_with_the_guard_on(server, tmp_path, seed, verdict):
     families = Routes(generate(seed), server, tmp_path).run()
     assert not disagreements(families)
     routes = {route: each for family in families.values() for route, each in family.items()}
-    outcomes = [each for route, each in routes.items() if "--atomic" not in route and "publish" not in route]
+    outcomes = [each for route, each in routes.items() if not re.search("--atomic|publish|deploy", route)]
     assert {bool(each.code) for each in outcomes} == {verdict == "refused"}
     assert verdict == "refused" or {each.is_patched for each in outcomes} == {True, False}
 
@@ -78,7 +80,7 @@ def test_a_rename_excuses_no_deletion_once_the_keyspace_has_lost_the_new_name(se
 
 
 def test_a_trusted_version_fetches_its_partial_patch_once(server, tmp_path):
-    command = ("pull", tmp_path / "dest", "--atomic", "--delta=always")
+    command = deploying_once(tmp_path / "dest", "--delta=always")
     push(server, tmp_path / "source", {"step-1/weights": MODEL, "config": b"1"}, "--atomic")
     run(*command, server=server)
     write_tree(tmp_path / "dest/current", {"config": b"edited"})

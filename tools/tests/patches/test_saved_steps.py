@@ -70,14 +70,14 @@ def test_the_last_16_steps_survive_a_restart_and_a_kill(server, tmp_path):
 
 WITHDRAWALS = {
     "revert": ["version", "revert", "v3"],
-    "tag rollback": ["version", "rollback", "stable"],
+    "rollback": ["rollback", "default"],
     "untag": ["version", "untag", "stable", "--yes"],
     "keep": ["version", "keep", 2],
     "drop": ["drop", "default", "--yes"],
 }
 
 
-@pytest.mark.main_rows("tag rollback", "drop", "snapshot rollback", "repair")
+@pytest.mark.main_rows("rollback", "drop", "snapshot rollback", "repair")
 @pytest.mark.parametrize("way", [*WITHDRAWALS, "snapshot rollback", "repair"])
 def test_a_withdrawal_clears_the_steps_for_good(server, tmp_path, way):
     model = Model(server, tmp_path)
@@ -85,7 +85,11 @@ def test_a_withdrawal_clears_the_steps_for_good(server, tmp_path, way):
     snapshot = run_json("snapshot", "create", server=server)["index"]
     # With this file, the rollback leads to a root that no version has had.
     write_tree(tmp_path / "source", {"added": b"later"})
-    model.publish(2, "--tag=stable", "--move")
+    for _ in range(2):
+        model.publish(1)
+        # A keyspace with the channel stable refuses a revert.
+        if way != "revert":
+            run("version", "tag", f"v{model.number}", "stable", "--move", server=server)
     wait_for_steps(server, 3)
     assert model.pull(1) == 3
     others = {

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
@@ -27,7 +28,7 @@ def step(directory, number, spacing=250):
 def test_a_patched_update_reads_and_writes_in_file_order(server, tmp_path):
     old, new, deployed = step(tmp_path / "old", 0), step(tmp_path / "new", 1), tmp_path / "deployed"
     run("push", old, "--atomic", server=server)
-    with BackgroundCommand(tmp_path, "pull", deployed, "--atomic", "--follow", "--json", server=server) as follower:
+    with BackgroundCommand(tmp_path, *deploying(deployed, "--json"), server=server) as follower:
         follower.wait_until(follower.lines, "the first version")
         pids = server.process.pid, follower.process.pid
         before = [usage(pid) for pid in pids]
@@ -166,11 +167,11 @@ def test_a_follower_that_has_never_pulled_counts_as_slow(monitored, texts, tmp_p
     small = pushes.patch_bytes(*pushes.seed(), "--delta", "always")
     flags = pushes.seed()
     run("version", "tag", "v1", "stable", *flags, server=server)
-    pull = ("pull", tmp_path / "machine", "--atomic", "--at", "stable", "--json", *flags)
-    run(*pull, server=server)
+    deploy = ("deploy", flags[1], tmp_path / "machine", "--json")
+    run(*deploy, "--once", server=server)
     with (
         Proxy(server.address, OtherHost(), delay=0.04) as distant,
-        BackgroundCommand(tmp_path, *pull, "--follow", server=distant) as follower,
+        BackgroundCommand(tmp_path, *deploy, server=distant) as follower,
     ):
         follower.wait_until(lambda: follower.lines() and metrics(server)["watchers"], "the watch")
         assert pushes.patch_bytes(*flags) < 1.01 * small

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying, deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from streamdiff_tools import run, run_json
@@ -19,50 +20,52 @@ def push(server, work, number, *flags):
     run("push", write_tree(work / f"source-{number}", release(number)), *flags, server=server)
 
 
-def lose_the_latest_push(server, work, dest, push_flags, pull_flags):
-    """DEST has release 2, and its server is back at release 1."""
-    push(server, work, 1, *push_flags)
+def publish(server, work, number):
+    run("publish", write_tree(work / f"source-{number}", release(number)), "default", server=server)
+
+
+def lose_the_latest_push(server, work, send, *command):
+    """The command's DEST has release 2, and its server is back at release 1."""
+    send(server, work, 1)
     run("snapshot", "export", work / "export", server=server)
-    push(server, work, 2, *push_flags)
-    run("pull", dest, *pull_flags, server=server)
+    send(server, work, 2)
+    run(*command, server=server)
     server.kill()
     server.data_dir = work / "restored"
     run("snapshot", "restore", work / "export", "--data-dir", server.data_dir)
     server.start()
 
 
-STABLE = ("--atomic", "--tag=stable", "--move")
-
-
-@pytest.mark.main_rows("plain", "tag", "atomic", "atomic-stable")
+@pytest.mark.main_rows("plain", "tag", "deploy", "deploy-stable")
 @pytest.mark.parametrize(
-    ("push_flags", "pull_flags"),
+    ("send", "words"),
     [
-        pytest.param((), (), id="plain"),
-        pytest.param(STABLE, (), id="stable"),
-        pytest.param(STABLE, ("--at=stable",), id="tag"),
-        pytest.param((), ("--atomic",), id="atomic"),
-        pytest.param(STABLE, ("--atomic",), id="atomic-stable"),
+        pytest.param(push, "pull", id="plain"),
+        pytest.param(publish, "pull", id="stable"),
+        pytest.param(publish, "pull --at=stable", id="tag"),
+        pytest.param(push, "deploy default --once --or-newest", id="deploy"),
+        pytest.param(publish, "deploy default --once --or-newest", id="deploy-stable"),
     ],
 )
-def test_a_single_pull_refuses_a_restored_server(server, tmp_path, push_flags, pull_flags):
-    dest = tmp_path / "dest"
-    files = dest / "current" if "--atomic" in pull_flags else dest
-    lose_the_latest_push(server, tmp_path, dest, push_flags, pull_flags)
-    for more in ((), ("--dry-run",), ("--follow",)):
-        assert "--accept-loss" in run("pull", dest, *pull_flags, *more, server=server, codes=(5,)).stderr
+def test_a_single_pull_refuses_a_restored_server(server, tmp_path, send, words):
+    dest, deploys = tmp_path / "dest", words.startswith("deploy")
+    command, files = (*words.split(), dest), dest / "current" if deploys else dest
+    lose_the_latest_push(server, tmp_path, send, *command)
+    # A following `deploy` holds, which test_unattended.py shows.
+    for more in [(), ("--dry-run",), *([] if deploys else [("--follow",)])]:
+        assert "--accept-loss" in run(*command, *more, server=server, codes=(5,)).stderr
     assert read_tree(files) == release(2)
-    run("pull", dest, *pull_flags, "--accept-loss", server=server)
+    run(*command, "--accept-loss", server=server)
     assert read_tree(files) == release(1)
-    push(server, tmp_path, 3, *push_flags)
-    run("pull", dest, *pull_flags, server=server)
+    send(server, tmp_path, 3)
+    run(*command, server=server)
     assert read_tree(files) == release(3)
 
 
 @pytest.mark.parametrize("remedy", ["push it back", "move it away"])
 def test_a_pull_passes_once_dest_has_nothing_to_lose(server, tmp_path, remedy):
     dest = tmp_path / "dest"
-    lose_the_latest_push(server, tmp_path, dest, (), ())
+    lose_the_latest_push(server, tmp_path, push, "pull", dest)
     if remedy == "push it back":
         run("push", dest, server=server)
     else:
@@ -86,27 +89,30 @@ def test_the_first_format_of_the_origin_keeps_its_meaning(server, tmp_path, monk
     assert origin.read_text() == f"default {scan['history']} {scan['index']} 0 {root}"
 
 
-@pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=str)
-def test_a_follower_changes_to_stable_and_waits_without_it(server, tmp_path, flags):
+@pytest.mark.parametrize("deploys", [False, True])
+def test_a_follower_changes_to_stable_and_waits_without_it(server, tmp_path, deploys):
     dest = tmp_path / "dest"
-    command = ("pull", dest, "--follow", "--json", *flags)
+
+    def following(path):
+        return deploying(path, "--json") if deploys else ["pull", path, "--follow", "--json"]
 
     def has_pulled(follower, version):
         return [line.get("version") for line in follower.lines()[-1:]] == [version]
 
     for number in (1, 2):
         push(server, tmp_path, number, "--atomic")
-    with BackgroundCommand(tmp_path, *command, server=server) as follower:
+    with BackgroundCommand(tmp_path, *following(dest), server=server) as follower:
         follower.wait_until(lambda: has_pulled(follower, 2), "the newest version")
         run("version", "tag", "v1", "stable", server=server)
         follower.wait_until(lambda: has_pulled(follower, 1), "the version of stable")
         push(server, tmp_path, 3, "--atomic")
         run("version", "untag", "stable", "--yes", server=server)
         follower.wait_until(lambda: "waiting for channel stable" in follower.stderr.read_text(), "the wait")
-    assert "was removed" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
-    with BackgroundCommand(tmp_path, *command[:1], tmp_path / "new", *command[2:], server=server) as follower:
+    once = deploying_once(dest) if deploys else ["pull", dest]
+    assert "was removed" in run(*once, server=server, codes=(5,)).stderr
+    with BackgroundCommand(tmp_path, *following(tmp_path / "new"), server=server) as follower:
         follower.wait_until(lambda: "waiting for channel stable" in follower.stderr.read_text(), "the wait")
         run("version", "tag", "v2", "stable", server=server)
         follower.wait_until(lambda: has_pulled(follower, 2), "the new version of stable")
         assert len(follower.lines()) == 1
-    assert read_tree(dest / "current" if flags else dest) == release(1)
+    assert read_tree(dest / "current" if deploys else dest) == release(1)

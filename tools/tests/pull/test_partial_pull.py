@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import run_unprivileged, write_tree
 from shared_server import own_keyspace
@@ -143,15 +144,15 @@ def test_parts_of_versions_snapshots_and_deployments(tmp_path, server, source):
     run("push", source, "--atomic", server=server)
     snapshot = run_json("snapshot", "create", server=server)["index"]
     site = tmp_path / "site"
-    run("pull", site, "--atomic", "--path", "a/b", server=server)
+    run(*deploying_once(site, "--path", "a/b"), server=server)
     first = (site / "current").resolve()
     run("push", write_tree(source, {"top": b"new"}), server=server)
-    run("pull", site, "--atomic", "--path", "a/b", server=server)
+    run(*deploying_once(site, "--path", "a/b"), server=server)
     assert (site / "current").resolve() == first
     run("push", write_tree(source, {"a/b/one": b"new"}), server=server)
-    run("pull", site, "--atomic", "--path", "a/b", server=server)
+    run(*deploying_once(site, "--path", "a/b"), server=server)
     assert (read_tree(first), read_tree(site / "current")) == (PART, PART | {"a/b/one": b"new"})
-    assert "old version" in run("pull", site, "--atomic", "--path", "top", server=server, codes=(5,)).stderr
+    assert "old version" in run(*deploying_once(site, "--path", "top"), server=server, codes=(5,)).stderr
     for at in ("v1", snapshot):
         run("pull", tmp_path / f"at-{at}", "--path", "a/b", "--at", at, server=server)
         assert read_tree(tmp_path / f"at-{at}") == PART

@@ -12,6 +12,7 @@ import time
 import pytest
 
 from background_command import SMALL_MESSAGES, BackgroundCommand, held_command
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
@@ -61,10 +62,10 @@ def held(work, target, *arguments, after, replies=False):
     assert not re.search(" %(?! loss)", command.stdout.read_text())
 
 
-@pytest.mark.main_rows("flags0")
-@pytest.mark.parametrize("flags", [[], ["--atomic", "--follow", "--verbose"]])
-def test_a_stalled_first_pull_keeps_writing_lines(server, source, tmp_path, often, flags):
-    command = ("pull", tmp_path / "dest", NEWEST, *flags)
+@pytest.mark.main_rows("pull")
+@pytest.mark.parametrize("words", ["pull", "deploy default --verbose"])
+def test_a_stalled_first_pull_keeps_writing_lines(server, source, tmp_path, often, words):
+    command = (*words.split(), tmp_path / "dest", NEWEST)
     with held_command(tmp_path, *command, server=server, after=1_000_000, replies=True) as (pull, _):
         wait_for_line(pull, rf"receiving: \S+ [kM]B of 2.0 MB{STALLED}\n.*receiving: .*{STALLED}")
 
@@ -123,7 +124,7 @@ def test_only_a_running_transfer_without_json_writes_lines(server, source, tmp_p
 def test_a_transfer_shorter_than_the_interval_writes_nothing(server, tmp_path, monkeypatch):
     monkeypatch.setenv("STREAMDIFF_PROGRESS_INTERVAL", "1h")
     assert run("push", write_tree(tmp_path / "source", OLD), "--keep-base", server=server).stderr == ""
-    assert run("pull", tmp_path / "dest", "--atomic", server=server).stderr == ""
+    assert run(*deploying_once(tmp_path / "dest"), server=server).stderr == ""
 
 
 def watch_terminal(screen, shown, pattern):

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from certificates import Authority
+from deploy_commands import deploying_once
 from file_trees import is_partial, read_tree
 from local_files import write_tree
 from object_stores import ACCESS_KEY, SECRET_KEY
@@ -115,17 +116,19 @@ def test_a_follower_keeps_an_input_that_the_keyspace_loses(server, source, dest,
     assert pull.stderr.read_text().count("keeps patterns") == 1
 
 
-def test_an_atomic_pull_refuses_to_leave_an_input_in_an_old_tree(server, source, tmp_path):
+def test_a_deployment_refuses_to_leave_an_input_in_an_old_tree(server, source, tmp_path):
     dest = tmp_path / "deployed"
     run("push", write_tree(source, {"patterns": b"*.log\n"}), "--atomic", server=server)
-    run("pull", dest, "--atomic", server=server)
+    run(*deploying_once(dest), server=server)
     beside = write_tree(dest, {"beside": b"*.tmp\n"}) / "beside"
-    flags = ["--atomic", "--keep", "1", "--exclude-from", dest / "current/patterns", "--exclude-from", beside]
-    run("pull", dest, *flags, server=server)
+    deploy = deploying_once(dest, "--keep", "1", "--exclude-from", dest / "current/patterns", "--exclude-from", beside)
+    run(*deploy, server=server)
     (source / "patterns").unlink()
     run("push", write_tree(source, {"new": b"new"}), server=server)
-    assert "--exclude '/patterns'" in refusal(dest, *flags, server=server)
-    run("pull", dest, *flags, "--exclude", "/patterns", server=server)
+    before = read_tree(dest)
+    assert "--exclude '/patterns'" in run(*deploy, server=server, codes=(5,)).stderr
+    assert read_tree(dest) == before
+    run(*deploy, "--exclude", "/patterns", server=server)
     assert read_tree(dest / "current") == read_tree(source) | {"patterns": b"*.log\n"} and beside.exists()
 
 

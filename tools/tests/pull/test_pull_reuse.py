@@ -9,6 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
+from deploy_commands import deploying_once
 from local_files import wait_until_cacheable, write_tree
 from published_repository import PublishedRepository
 from shared_server import own_keyspace
@@ -194,23 +195,26 @@ def test_a_pull_recovers_from_wrong_remembered_pieces(copy):
     assert copy.pull()["mode"] == "equal"
 
 
-@pytest.mark.main_rows("edit-[]", "rot-['--atomic']")
-@pytest.mark.parametrize("flags", [[], ["--atomic"]], ids=str)
+@pytest.mark.main_rows("edit-pull", "rot-deploy")
+@pytest.mark.parametrize("deploys", [False, True], ids=["pull", "deploy"])
 @pytest.mark.parametrize("race", ["edit", "rot"])
-def test_a_wrong_copy_never_gets_the_name(copy, race, flags):
-    file = copy.dest / "current/d/large" if flags else copy.file
+def test_a_wrong_copy_never_gets_the_name(copy, race, deploys):
+    file = copy.dest / "current/d/large" if deploys else copy.file
+    command = deploying_once(copy.dest) if deploys else ["pull", copy.dest]
     copy.push(OLD)
-    copy.pull(*flags)
+    with copy.racing():
+        copy.run(*command)
     copy.push(NEW)
     with copy.racing(race):
-        done = run("pull", copy.dest, *flags, server=copy.server, codes=None)
+        done = run(*command, server=copy.server, codes=None)
     assert copy.count("edit") == 1
     if done.returncode == 0:
         assert file.read_bytes() == NEW
     else:
         assert race == "edit" and "d/large" in done.stderr
         assert file.read_bytes()[1000:] == OLD[1000:]
-    copy.pull(*(flags or ["--delete"]))
+    with copy.racing():
+        copy.run(*command, *([] if deploys else ["--delete"]))
     assert file.read_bytes() == NEW
 
 

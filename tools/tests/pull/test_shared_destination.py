@@ -1,4 +1,4 @@
-"""`pull --wait`: several workers pull into one DEST, and each takes its turn."""
+"""`pull --wait` and `deploy --once`: several workers pull into one DEST, and each takes its turn."""
 
 import contextlib
 import fcntl
@@ -11,9 +11,9 @@ import pytest
 
 from background_command import BackgroundCommand, held_command
 from broken_disk_shim import shim
+from deploy_commands import default_keyspace, deploying_once
 from file_trees import read_tree
 from local_files import write_tree
-from published_repository import PublishedRepository
 from shared_server import own_keyspace
 from streamdiff_tools import ROOT, run
 
@@ -29,6 +29,10 @@ def model(number):
 @pytest.fixture(autouse=True)
 def machine(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+def single_run(dest, deploys):
+    return deploying_once(dest) if deploys else ["pull", dest]
 
 
 @contextlib.contextmanager
@@ -53,18 +57,18 @@ def result_of(worker):
 
 
 @pytest.mark.main_rows("False")
-@pytest.mark.parametrize("is_atomic", [False, True])
-def test_eight_workers_download_once(server, tmp_path, is_atomic):
+@pytest.mark.parametrize("deploys", [False, True])
+def test_eight_workers_download_once(server, tmp_path, deploys):
     run("push", write_tree(tmp_path / "source", model(1)), "--atomic", server=server)
     dest, hooks = tmp_path / "dest", tmp_path / "hooks"
-    flags = ["--atomic", "--check", f"echo check >> {hooks}", "--exec", f"echo exec >> {hooks}"] if is_atomic else []
+    flags = ["--check", f"echo check >> {hooks}", "--exec", f"echo exec >> {hooks}"] if deploys else []
     with contextlib.ExitStack() as stack:
-        command = ("pull", dest, *WAIT, *flags)
+        command = (*single_run(dest, deploys), *WAIT, *flags)
         workers = [stack.enter_context(BackgroundCommand(tmp_path, *command, server=server)) for _ in range(8)]
         results = [result_of(worker) for worker in workers]
     assert sorted(result["bytes_received"] > 100_000 for result in results) == [False] * 7 + [True]
-    assert read_tree(dest / "current" if is_atomic else dest) == model(1)
-    if is_atomic:
+    assert read_tree(dest / "current" if deploys else dest) == model(1)
+    if deploys:
         assert hooks.read_text().split() == ["check", "exec"]
 
 
@@ -74,14 +78,14 @@ def test_hosts_that_share_a_deployment_on_nfs_take_turns(server, tmp_path, monke
     dest, hooks, gate = tmp_path / "dest", tmp_path / "hooks", tmp_path / "gate"
     check = f"echo check >> {hooks}; until [ -e {gate} ]; do sleep 0.05; done"
     with contextlib.ExitStack() as stack:
-        command = ("pull", dest, "--atomic", "--check", check, *WAIT)
+        command = deploying_once(dest, "--check", check, "--json")
         workers = [stack.enter_context(BackgroundCommand(tmp_path, *command, server=server)) for _ in range(3)]
 
         def queued():
             return sum("waiting for up to 10m" in worker.stderr.read_text() for worker in workers)
 
         workers[0].wait_until(lambda: hooks.exists() and queued() == 2, "two hosts to wait for the third")
-        assert "pass --wait" in run("pull", dest, "--atomic", server=server, codes=(5,)).stderr
+        assert "another pull" in run(*deploying_once(dest, "--wait=0s"), server=server, codes=(5,)).stderr
         gate.touch()
         for worker in workers:
             result_of(worker)
@@ -89,21 +93,22 @@ def test_hosts_that_share_a_deployment_on_nfs_take_turns(server, tmp_path, monke
 
 
 @pytest.mark.main_rows("repository-False", "server-True")
-@pytest.mark.parametrize("is_atomic", [False, True])
+@pytest.mark.parametrize("deploys", [False, True])
 @pytest.mark.parametrize("origin", ["server", "repository"])
-def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, is_atomic):
+def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, deploys):
+    name, dest, key = default_keyspace(), tmp_path / "dest", tmp_path / "sign.key"
     if origin == "server":
         reading = writing = ["--server", request.getfixturevalue("server").address]
     else:
-        repo = PublishedRepository(tmp_path / "repo")
-        reading, writing = repo.reading, ["--repo", repo.url, *repo.writing]
+        run("repo", "keygen", key)
+        writing = ["--repo", tmp_path / "repo", "--sign-key", key]
+        reading = ["--repo", tmp_path / "repo" / ("" if deploys else name), "--trust", f"{key}.pub"]
 
     def publish(number):
-        run("push", write_tree(tmp_path / "source", model(number)), "--atomic", "--tag", "stable", "--move", *writing)
+        run("publish", write_tree(tmp_path / "source", model(number)), name, *writing)
 
     publish(1)
-    dest = tmp_path / "dest"
-    command = ["pull", dest, "--at", "stable", *WAIT, *reading, *(["--atomic"] if is_atomic else [])]
+    command = [*(["deploy", "--once"] if deploys else ["pull"]), f"{name}:stable", dest, *WAIT, *reading]
     with contextlib.ExitStack() as stack:
         with locked(dest):
             worker = stack.enter_context(BackgroundCommand(tmp_path, *command))
@@ -111,7 +116,7 @@ def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, is_
             publish(2)
             assert not list(dest.iterdir())
         assert result_of(worker)["version"] == 2
-    assert read_tree(dest / "current" if is_atomic else dest) == model(2)
+    assert read_tree(dest / "current" if deploys else dest) == model(2)
 
 
 def test_a_waiting_pull_creates_a_private_dest_for_a_private_source(server, tmp_path):
@@ -126,9 +131,10 @@ def test_refusals_name_the_remedy_and_the_holder(server, tmp_path):
     run("push", write_tree(tmp_path / "source", model(1)), server=server)
     dest = tmp_path / "dest"
     with locked(dest):
-        for flags in ([], ["--atomic"]):
-            assert "pass --wait" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
-            late = run("pull", dest, *flags, "--wait", "100ms", server=server, codes=(5,)).stderr
+        assert "pass --wait" in run("pull", dest, server=server, codes=(5,)).stderr
+        assert "another pull" in run(*deploying_once(dest, "--wait=0s"), server=server, codes=(5,)).stderr
+        for deploys in (False, True):
+            late = run(*single_run(dest, deploys), "--wait", "100ms", server=server, codes=(5,)).stderr
             assert f"(process {os.getpid()}) still writes to {dest} after 100ms" in late
         run("pull", dest, "--keyspace", "typo", *WAIT, server=server, codes=(1,))
     assert not list(dest.iterdir())
@@ -137,11 +143,11 @@ def test_refusals_name_the_remedy_and_the_holder(server, tmp_path):
     assert "--wait needs" in run("pull", "-", *WAIT, codes=(64,)).stderr
 
 
-@pytest.mark.parametrize("flags, number", [([], signal.SIGTERM), (["--atomic"], signal.SIGINT)])
-def test_a_signal_ends_the_wait(server, tmp_path, flags, number):
+@pytest.mark.parametrize("deploys, number", [(False, signal.SIGTERM), (True, signal.SIGINT)])
+def test_a_signal_ends_the_wait(server, tmp_path, deploys, number):
     run("push", write_tree(tmp_path / "source", model(1)), server=server)
     dest = tmp_path / "dest"
-    with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, *flags, server=server) as worker:
+    with locked(dest), BackgroundCommand(tmp_path, *single_run(dest, deploys), *WAIT, server=server) as worker:
         wait_until_queued(worker)
         worker.process.send_signal(number)
         assert worker.process.wait(90) == -number

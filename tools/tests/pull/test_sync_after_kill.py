@@ -7,19 +7,20 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import SOURCE, shim
+from deploy_commands import deploying_once
 from local_files import write_tree
 from shared_server import own_keyspace
 from streamdiff_tools import BINARY, Server, run
 
 server = own_keyspace
 
-# The path below the source and the destination, the flags of both commands, and the name that the pull renames last.
+# The path below the source and the destination, the flags of `push` and `pull`, and the name that is renamed last.
 KINDS = {
     "directory": ("", [], "data"),
     "archive": ("", ["--archive"], "data"),
     "file": ("data", ["--file"], "data"),
     "ndjson": ("data", [], "data"),
-    "atomic": ("", ["--atomic"], "current"),
+    "deploy": ("", ["--atomic"], "current"),
 }
 
 
@@ -43,13 +44,14 @@ def syncs(work: Path, *arguments: object) -> list[str]:
     return [line for line in (work / "calls").read_text().splitlines() if "/dest>" in line]
 
 
-@pytest.mark.main_rows("directory", "ndjson", "atomic")
+@pytest.mark.main_rows("directory", "ndjson", "deploy")
 @pytest.mark.parametrize("kind", KINDS)
 def test_only_the_first_pull_after_a_kill_syncs(server: Server, tmp_path: Path, kind: str) -> None:
     path, flags, renamed = KINDS[kind]
     dest = tmp_path / "dest"
     dest.mkdir()
-    pull = ("pull", dest / path, *flags, "--server", server.address)
+    words = deploying_once(dest) if kind == "deploy" else ["pull", str(dest / path), *flags]
+    pull = (*words, "--server", server.address)
 
     def push(value: bytes) -> None:
         source = write_tree(tmp_path / "source", {"data": b'{"key":"k","value":"%s"}\n' % value})
@@ -61,7 +63,7 @@ def test_only_the_first_pull_after_a_kill_syncs(server: Server, tmp_path: Path, 
     for value in (b"between", b"new"):
         push(value)
         kill_after_rename(tmp_path, renamed, *pull)
-    assert b"new" in (dest / ("current/data" if kind == "atomic" else "data")).read_bytes()
+    assert b"new" in (dest / ("current/data" if kind == "deploy" else "data")).read_bytes()
     assert not syncs(tmp_path, *pull, "--dry-run")
     assert syncs(tmp_path, *pull)
     assert not list(dest.rglob("*.part"))

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying_once
 from local_files import write_tree
 from published_repository import PublishedRepository
 from shared_server import own_keyspace
@@ -65,10 +66,10 @@ def test_an_archive_keeps_the_bytecode_valid_and_gets_no_warning(server, app, tm
     if to_repository:
         repo = PublishedRepository(tmp_path / "work")
         writing = ["--repo", repo.url, *repo.writing]
-        reading = repo.reading
+        reading = ["--from", *repo.reading[1:]]
     for flags in (["--archive"], [], ["--dry-run"]):
         assert run("push", app, *flags, *writing).stderr == ""
-    run("pull", tmp_path / "dest", "--atomic", *reading)
+    run(*deploying_once(tmp_path / "dest", *reading))
     assert not is_compiled_again(tmp_path / "dest/current")
 
 

@@ -11,6 +11,7 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from deploy_commands import deploying
 from file_trees import read_entries
 from local_files import write_tree
 from shared_server import own_keyspace, own_status
@@ -331,9 +332,8 @@ def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path,
 
 @pytest.mark.exhaustive
 def test_atomic_followers_outlast_a_leader(tmp_path, group, source):
-    flags = ["--follow", "--json", "--atomic", "--wait-for-keyspace"]
-    with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", *flags, server=group) as pull:
-        await_message(pull, "waiting for the first push")
+    with BackgroundCommand(tmp_path, *deploying(tmp_path / "copy", "--json"), server=group) as pull:
+        await_message(pull, "no keyspace")
         with following(tmp_path, group, "push", source, "--atomic"):
             pull.wait_until(pull.lines, "the first round")
             group.leader().kill()

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from deploy_commands import deploying_once
 from file_trees import read_tree
 from local_files import wait_until_cacheable, write_tree
 from loop_disk import FORMATS, CannotMountError
@@ -89,7 +90,7 @@ def test_a_new_device_number_costs_no_read(host, kind):
     host.attach(arguments)
     write_tree(host.work / "volume/source", FILES)
     wait_until_cacheable()
-    push, pull = ("push", "volume/source", "--atomic"), ("pull", "volume/dest", "--atomic")
+    push, pull = ("push", "volume/source", "--atomic"), deploying_once("volume/dest")
     assert {"weights.dat", "page.dat"} <= host.reads(*push)
     host.run(*pull)
 
@@ -152,7 +153,7 @@ def test_the_stamps_of_earlier_releases_count_and_then_outlive_a_mount(host):
 def test_the_trees_of_an_image_layer_are_removed_and_their_added_files_set_aside(host, server, tmp_path):
     def deploy(number, place, *flags):
         run("push", write_tree(tmp_path / "source", FILES | {"number": b"%d" % number}), "--atomic", server=server)
-        return host.run("pull", f"{place}/dest", "--atomic", *flags)
+        return host.run(*deploying_once(f"{place}/dest", *flags))
 
     deploy(1, "lower")
     first = write_tree((tmp_path / "lower/dest/current").resolve(), {"d/uploads/a": b"mine"})
@@ -167,7 +168,7 @@ def test_the_trees_of_an_image_layer_are_removed_and_their_added_files_set_aside
 def test_logs_below_a_mount_among_the_files_that_are_set_aside_stay(host, server, tmp_path):
     def deploy(number):
         run("push", write_tree(tmp_path / "source", {"number": b"%d" % number}), "--atomic", server=server)
-        host.run("pull", "volume/dest", "--atomic", "--keep=1")
+        host.run(*deploying_once("volume/dest", "--keep=1"))
 
     host.attach("-t tmpfs -o size=10m test")
     deploy(1)

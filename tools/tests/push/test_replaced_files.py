@@ -8,6 +8,7 @@ import pytest
 
 from atomic_pushes import abandon_push, stalled_push, tree
 from background_command import BackgroundCommand
+from deploy_commands import deploying, deploying_once
 from file_trees import read_tree
 from local_files import write_tree
 from mirrors import FollowingMirror, mirror_command
@@ -50,6 +51,12 @@ class Place:
 
     def run(self, *arguments, code=0):
         return run(*arguments, *self.flags, codes=(code,))
+
+    def deploy(self, dest, code=0):
+        """The flags are `--repo URL`, or `--server ADDRESS --keyspace NAME`."""
+        if self.flags[0] == "--repo":
+            return run(*deploying_once(dest, "--from", self.flags[1]), codes=(code,))
+        return run(*deploying_once(dest, *self.flags[:2], name=self.flags[3]), codes=(code,))
 
     def json(self, *arguments):
         return run_json(*arguments, *self.flags)
@@ -98,10 +105,10 @@ def anywhere(request):
 def test_the_next_checkpoint_reaches_deployments_but_no_plain_copy(anywhere, tmp_path):
     anywhere.push(checkpoint(500), "--atomic")
     anywhere.run("pull", tmp_path / "plain")
-    anywhere.run("pull", tmp_path / "machine", "--atomic")
+    anywhere.deploy(tmp_path / "machine")
     anywhere.run("push", tree(anywhere.source, checkpoint(1000)), "--dry-run")
     assert anywhere.push(checkpoint(1000))["version"] == 2
-    anywhere.run("pull", tmp_path / "machine", "--atomic")
+    anywhere.deploy(tmp_path / "machine")
     assert read_tree(tmp_path / "machine/current") == checkpoint(1000)
     assert ONLY_ATOMIC in anywhere.run("pull", tmp_path / "plain", code=5).stderr
     assert read_tree(tmp_path / "plain") == checkpoint(500)
@@ -110,24 +117,24 @@ def test_the_next_checkpoint_reaches_deployments_but_no_plain_copy(anywhere, tmp
 def test_the_first_atomic_push_retains_what_it_replaces(place, tmp_path):
     place.push(checkpoint(500))
     for machine in ("machine", "written"):
-        place.run("pull", tmp_path / machine, "--atomic")
+        place.deploy(tmp_path / machine)
     assert ONLY_ATOMIC in place.refused_push(checkpoint(1000))
     place.run("push", place.source, "--atomic", "--dry-run")
     assert place.push(checkpoint(1000), "--atomic")["version"] == 2
     place.run("pull", tmp_path / "old", "--at", "v1")
     assert read_tree(tmp_path / "old") == checkpoint(500)
-    place.run("pull", tmp_path / "machine", "--atomic")
+    place.deploy(tmp_path / "machine")
     assert read_tree(tmp_path / "machine/current") == checkpoint(1000)
     write_tree(tmp_path / "written/current", {"upload": noise("upload", 3 * SIZE)})
-    assert "no pull wrote them" in place.run("pull", tmp_path / "written", "--atomic", code=5).stderr
+    assert "no pull wrote them" in place.deploy(tmp_path / "written", code=5).stderr
 
 
 def test_a_deployment_of_other_content_does_not_trust_the_first_version(place, shared, tmp_path):
     run("push", tree(tmp_path / "other", checkpoint(1)), "--keyspace", "other", server=shared)
-    run("pull", tmp_path / "machine", "--atomic", "--keyspace", "other", server=shared)
+    run(*deploying_once(tmp_path / "machine", name="other"), server=shared)
     place.push(checkpoint(500))
     place.push(checkpoint(1000), "--atomic")
-    place.run("pull", tmp_path / "machine", "--atomic", code=5)
+    place.deploy(tmp_path / "machine", code=5)
 
 
 def test_a_version_that_would_be_forgotten_has_no_successors(place):
@@ -203,7 +210,7 @@ def test_followers_take_one_checkpoint_after_another(server, tmp_path):
         Server(tmp_path / "target") as target,
         FollowingMirror(tmp_path, server, target, "--atomic", STOP) as mirror,
         place.follow("push", place.source, STOP) as push,
-        BackgroundCommand(tmp_path, "pull", tmp_path / "machine", "--atomic", "--follow", server=target) as pull,
+        BackgroundCommand(tmp_path, *deploying(tmp_path / "machine"), server=target) as pull,
     ):
         current = tmp_path / "machine/current"
         push.wait_until(push.lines, "the first round")
@@ -258,12 +265,12 @@ def test_one_edited_copy_accounts_for_one_file(anywhere, tmp_path):
 
 def test_followers_and_deployments_take_edited_copies(place, tmp_path):
     root = place.push(site(0))["root"]
-    place.run("pull", tmp_path / "machine", "--atomic")
+    place.deploy(tmp_path / "machine")
     with place.follow("pull", tmp_path / "copy", STOP) as pull:
         for build in (1, 2):
             pull.wait_until(lambda root=root: [line["root"] for line in pull.lines()[-1:]] == [root], "a round")
             root = place.push(site(build))["root"]
-            place.run("pull", tmp_path / "machine", "--atomic")
+            place.deploy(tmp_path / "machine")
         pull.wait_until(lambda: pull.lines()[-1]["root"] == root, "the last round")
     assert read_tree(tmp_path / "copy") == read_tree(tmp_path / "machine/current") == site(2)
 

@@ -8,6 +8,7 @@ import pytest
 
 from atomic_pushes import tree
 from background_command import BackgroundCommand
+from deploy_commands import deploying
 from file_trees import read_tree
 from streamdiff_tools import Server, run, run_json
 from test_versions import proxy
@@ -43,7 +44,7 @@ def world(tmp_path_factory):
         yield SimpleNamespace(work=work, server=server, index=index)
 
 
-def source_flags(world, source, keyspace, is_newest):
+def source_flags(world, source, keyspace, is_newest, deploys):
     live = ["--server", world.server.address]
     flags = {
         "server": live,
@@ -51,13 +52,20 @@ def source_flags(world, source, keyspace, is_newest):
         "export": ["--backup", world.work / "export"],
         "backup": ["--backup", world.work / "backups"],
         "backups as a repository": ["--repo", world.work / "backups"],
-        "repository": ["--repo", world.work / "www" / keyspace, "--trust", world.work / "key.pub"],
+        "repository": [
+            "--from" if deploys else "--repo",
+            world.work / "www" / keyspace,
+            "--trust",
+            world.work / "key.pub",
+        ],
     }[source]
     at = [str(world.index)] * (source == "snapshot") + ["@newest"] * is_newest
+    if deploys:
+        return [*flags, f"--at={':'.join(at)}" if at else "--or-newest"]
     return [*flags, f"--keyspace={keyspace}", *(["--at", ":".join(at)] if at else [])]
 
 
-def words_of(reader, expected, world, work):
+def words_of(reader, keyspace, expected, world, work):
     """The command, and a function that takes its output and returns the name of the release that it has read."""
 
     def listed(output):
@@ -78,26 +86,27 @@ def words_of(reader, expected, world, work):
         "scan": (["scan"], listed),
         "verify": (["verify", world.work / expected], lambda output: output.startswith("equal") and expected),
         "pull": (["pull", work / "copy"], lambda _: pulled(work / "copy")),
-        "pull --atomic": (["pull", work / "app", "--atomic"], lambda _: pulled(work / "app/current")),
+        "deploy": (["deploy", keyspace, work / "app", "--once"], lambda _: pulled(work / "app/current")),
     }[reader]
 
 
 READERS = {
-    "server": ["get", "get --proof", "ls", "ls PATH", "scan", "verify", "pull", "pull --atomic"],
-    "snapshot": ["get", "get --proof", "ls", "ls PATH", "scan", "verify", "pull", "pull --atomic"],
+    "server": ["get", "get --proof", "ls", "ls PATH", "scan", "verify", "pull", "deploy"],
+    "snapshot": ["get", "get --proof", "ls", "ls PATH", "scan", "verify", "pull", "deploy"],
     "export": ["get", "ls", "verify", "pull"],
     "backup": ["get", "ls", "verify", "pull"],
     "backups as a repository": ["pull"],
-    "repository": ["pull", "pull --atomic"],
+    "repository": ["pull", "deploy"],
 }
 
 
 @pytest.mark.parametrize(("source", "reader"), [(source, each) for source in READERS for each in READERS[source]])
 def test_every_reader_gets_stable(world, tmp_path, source, reader):
     def read(keyspace, expected, code=0):
-        words, result = words_of(reader, expected, world, tmp_path / f"{keyspace}-{expected}")
+        words, result = words_of(reader, keyspace, expected, world, tmp_path / f"{keyspace}-{expected}")
         (tmp_path / f"{keyspace}-{expected}").mkdir()
-        done = run(*words, *source_flags(world, source, keyspace, is_newest=expected == "bad"), codes=(code,))
+        flags = source_flags(world, source, keyspace, is_newest=expected == "bad", deploys=reader == "deploy")
+        done = run(*words, *flags, codes=(code,))
         return done if code else result(done.stdout)
 
     assert [read("rollback", "good"), read("canary", "good"), read("removed", "bad")] == ["good", "good", "bad"]
@@ -112,9 +121,8 @@ def test_copies_and_followers_get_stable(world, tmp_path, keyspace):
     with Server(tmp_path / "restored") as restored, Server(tmp_path / "standby") as standby:
         run("mirror", "--from", world.server.address, "--to", standby.address, named)
         assert [run("get", "index.html", named, server=each).stdout for each in (restored, standby)] == ["good"] * 2
-    for name, flags in (("copy", []), ("app", ["--atomic"])):
-        words = ("pull", tmp_path / name, named, "--follow", "--json", *flags)
-        with BackgroundCommand(tmp_path, *words, server=world.server) as follower:
+    for words in (["pull", tmp_path / "copy", named, "--follow"], deploying(tmp_path / "app", name=keyspace)):
+        with BackgroundCommand(tmp_path, *words, "--json", server=world.server) as follower:
             follower.wait_until(follower.lines, "the first round")
             assert follower.lines()[0]["version"] == 1
 
@@ -155,18 +163,19 @@ def test_a_watch_reports_the_moves_of_stable_and_resumes_after_a_scan(server, tm
                 cache[event["key"]] = event["value"]
         return cache
 
-    release = ("--atomic", "--tag=stable", "--move")
-    push_keys(server, good, *release)
+    push_keys(server, good, "--atomic", "--tag=stable")
     push_keys(server, {"a": "canary"}, "--atomic", "--tag=canary")
     scan = run_json("scan", server=server)
     assert {each["key"]: each["value"] for each in scan["entries"]} == good
     assert run("pull", "-", server=server).stdout == run("scan", server=server).stdout
-    push_keys(server, bad, *release)
+    push_keys(server, bad)
+    run("version", "tag", "v3", "stable", "--move", server=server)
     words = ("watch", "--after", scan["index"], "--history", scan["history"])
     with BackgroundCommand(tmp_path, *words, server=server) as watch:
         watch.wait_until(lambda: content(watch) == bad, "the release that it has missed")
-        push_keys(server, {"a": "next canary"}, "--atomic", "--tag=canary", "--move")
-        run("version", "rollback", "stable", server=server)
+        push_keys(server, {"a": "next canary"})
+        run("version", "tag", "v4", "canary", "--move", server=server)
+        run("rollback", "default", server=server)
         watch.wait_until(lambda: content(watch) == good, "the rollback")
         assert [each["key"] for each in watch.lines()] == ["a", "gone", "new"] * 2
 

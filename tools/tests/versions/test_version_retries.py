@@ -13,7 +13,7 @@ from tcp_proxy import Proxy
 from test_versions import proxy, publish, publish_releases
 
 
-def losing_first_reply(server, meanwhile, *command, codes=(0,)):
+def losing_first_reply(server, meanwhile, *command, codes=(0,), verb="version"):
     """Runs a command whose first reply is lost after the server has applied it, and `meanwhile` has run."""
     lost = []
 
@@ -23,7 +23,7 @@ def losing_first_reply(server, meanwhile, *command, codes=(0,)):
             context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
 
     with proxy(server, after=lose) as address:
-        done = run("version", *command, server=address, codes=codes)
+        done = run(verb, *command, server=address, codes=codes)
     assert lost
     return done
 

@@ -208,9 +208,9 @@ def test_every_read_shows_the_chosen_version(site, tmp_path, flags, number):
     run("verify", site.work / f"v{number % 3 + 1}", *flags, server=site, codes=(3,))
 
 
-def test_an_atomic_pull_deploys_an_earlier_version(site, tmp_path):
-    for flags, number in ([], 3), (["--at", "first"], 1):
-        assert run_json("pull", tmp_path / "app", "--atomic", *flags, server=site)["version"] == number
+def test_a_deployment_takes_an_earlier_version(site, tmp_path):
+    for selection, number in (["default", "--or-newest"], 3), (["default:first"], 1):
+        assert run_json("deploy", *selection, tmp_path / "app", "--once", server=site)["version"] == number
         assert read_tree((tmp_path / "app/current").resolve()) == RELEASES[number - 1]
 
 

@@ -1,4 +1,4 @@
-"""`pull --atomic`: programs that read through DEST/current get one complete version."""
+"""`deploy`: programs that read through DEST/current get one complete version."""
 
 import os
 import random
@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from background_command import BackgroundCommand, held_command
+from deploy_commands import deploying, deploying_once
 from file_trees import read_tree
 from local_files import run_unprivileged, write_tree
 from shared_server import own_keyspace, own_status
@@ -36,8 +37,8 @@ def site(server, tmp_path):
     def push(files, *flags):
         return run_json("push", write_tree(source, files), *flags, server=server)
 
-    def pull(*flags, code=0):
-        return run_json("pull", dest, "--atomic", *flags, server=server, codes=(code,))
+    def pull(*flags, code=0, at=None):
+        return run_json(*deploying_once(dest, *flags, at=at), server=server, codes=(code,))
 
     return SimpleNamespace(source=source, dest=dest, current=dest / "current", push=push, pull=pull)
 
@@ -62,7 +63,7 @@ def test_each_version_gets_a_tree_and_old_trees_stay_unchanged(site):
     before = trees(site.dest)
     assert site.pull()["switched"] is False
     assert trees(site.dest) == before and len(before) == 2
-    assert site.pull("--at", "v1", "--keep", "1")["version"] == 1
+    assert site.pull("--keep", "1", at="v1")["version"] == 1
     assert read_tree(site.current) == release(1) | {"same": b"kept"}
     assert trees(site.dest) == [site.current.resolve().name]
 
@@ -73,7 +74,7 @@ def test_unchanged_files_are_not_opened_again(site, server, tmp_path):
     for number in range(1, 4):
         site.push(release(number))
         calls = tmp_path / "calls"
-        command = [BINARY, "pull", site.dest, "--atomic", "--server", server.address]
+        command = [BINARY, *deploying_once(site.dest), "--server", server.address]
         for _ in ("changed", "unchanged"):
             subprocess.run(["strace", "-f", "--seccomp-bpf", "-o", calls, "-e", "trace=openat", *command], check=True)
             assert '"d0"' in calls.read_text() and '"stable' not in calls.read_text()
@@ -113,7 +114,7 @@ def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
 
     site.push(release(0, 40, 8000), *flags)
     reader = threading.Thread(target=read)
-    command = ["pull", site.dest, "--atomic", "--follow", "--keep", 100]
+    command = deploying(site.dest, "--keep", 100)
     with BackgroundCommand(tmp_path, *command, server=server) as follower:
         reader.start()
         try:
@@ -131,10 +132,10 @@ def test_a_killed_pull_leaves_current_and_is_continued(site, server, tmp_path):
     site.push(release(1))
     site.pull()
     site.push({"large": random.Random(1).randbytes(500_000)})
-    command = ["pull", site.dest, "--atomic"]
+    command = deploying_once(site.dest)
     with held_command(tmp_path, *command, server=server, after=200_000, replies=True) as (pull, _):
         pull.wait_until((site.dest / "trees/.next").exists, "the next tree")
-        second = run(*command, server=server, codes=(5,))
+        second = run(*command, "--wait=0s", server=server, codes=(5,))
     assert "another pull" in second.stderr
     assert read_tree(site.current) == release(1)
     site.pull()
@@ -153,7 +154,7 @@ def test_an_unfinished_push_is_never_deployed(site, server, tmp_path):
         assert push.process.wait(60) != 0
     refused = site.pull(code=5)
     assert (refused["unfinished_push"], refused["switched"]) == (True, False)
-    with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", "--follow", server=server) as follower:
+    with BackgroundCommand(tmp_path, *deploying(site.dest), server=server) as follower:
         follower.wait_until(lambda: "stays as it is" in follower.stderr.read_text(), "the refusal")
         assert read_tree(site.current) == release(1)
         site.push({})
@@ -161,9 +162,9 @@ def test_an_unfinished_push_is_never_deployed(site, server, tmp_path):
     assert read_tree(site.current) == read_tree(site.source)
 
 
-def test_a_failed_command_is_reported_and_retried_and_keeps_the_tree_in_use(site, server, tmp_path):
-    log, broken = tmp_path / "log", tmp_path / "broken"
-    command = f'test ! -e {broken} && echo "$STREAMDIFF_VERSION $STREAMDIFF_ROOT $STREAMDIFF_TREE" >> {log}'
+def test_a_failed_command_is_reported_and_leads_back_to_the_tree_in_use(site, tmp_path):
+    log = tmp_path / "log"
+    command = f'echo "$STREAMDIFF_VERSION $STREAMDIFF_ROOT $STREAMDIFF_TREE" >> {log}; test ! -e "$STREAMDIFF_TREE/bad"'
     flags = ["--exec", command, "--keep", "1"]
     root = site.push(release(1), "--atomic")["root"]
     site.pull(*flags)
@@ -171,17 +172,30 @@ def test_a_failed_command_is_reported_and_retried_and_keeps_the_tree_in_use(site
     in_use = site.current.resolve()
     assert log.read_text() == f"1 {root} {in_use}\n"
 
-    broken.touch()
     for number in (2, 3):
-        root = site.push(release(number))["root"]
-        assert site.pull(*flags, code=1)["exec_failure"] == "exit code 1"
-    assert read_tree(in_use) == release(1) and len(trees(site.dest)) == 2
-    follow = ["pull", site.dest, "--atomic", "--follow", *flags]
-    with BackgroundCommand(tmp_path, *follow, server=server) as follower:
+        site.push(release(number) | {"bad": b""})
+        result = site.pull(*flags, code=1)
+        assert (result["exec_failure"], result["rolled_back"]) == ("exit code 1", True)
+        assert read_tree(site.current) == release(1)
+    (site.source / "bad").unlink()
+    root = site.push(release(4))["root"]
+    site.pull(*flags)
+    lines = log.read_text().splitlines()
+    assert [line.split()[0] for line in lines] == ["1", "2", "1", "3", "1", "4"]
+    assert lines[-1] == f"4 {root} {site.current.resolve()}" and not in_use.exists()
+
+
+def test_a_follower_without_a_good_tree_stays_and_repeats_its_command(site, server, tmp_path):
+    log, broken = tmp_path / "log", tmp_path / "broken"
+    broken.touch()
+    root = site.push(release(1), "--atomic")["root"]
+    command = f'test ! -e {broken} && echo "$STREAMDIFF_VERSION $STREAMDIFF_ROOT $STREAMDIFF_TREE" >> {log}'
+    with BackgroundCommand(tmp_path, *deploying(site.dest, "--exec", command), server=server) as follower:
         follower.wait_until(lambda: "exit code 1" in follower.stderr.read_text(), "the failure")
+        assert read_tree(site.current) == release(1)
         broken.unlink()
-        follower.wait_until(lambda: not in_use.exists(), "the retry")
-    assert log.read_text().splitlines()[1:] == [f"3 {root} {site.current.resolve()}"]
+        follower.wait_until(lambda: log.exists() and log.read_text(), "the retry")
+    assert log.read_text() == f"1 {root} {site.current.resolve()}\n"
 
 
 def test_the_deletion_guard_protects_the_current_tree(site, server):
@@ -190,7 +204,7 @@ def test_the_deletion_guard_protects_the_current_tree(site, server):
     for name in list(release(1))[1:]:
         (site.source / name).unlink()
     site.push({"d0/f0": b"last"}, "--delete-anyway")
-    assert "--delete-anyway" in run("pull", site.dest, "--atomic", server=server, codes=(5,)).stderr
+    assert "--delete-anyway" in run(*deploying_once(site.dest), server=server, codes=(5,)).stderr
     assert site.pull("--dry-run", code=5)["entries_deleted"] == 11
     assert read_tree(site.current) == release(1) and len(trees(site.dest)) == 1
     site.pull("--delete-anyway")
@@ -204,7 +218,7 @@ def test_an_interrupted_pull_does_not_weaken_the_deletion_guard(site, server):
     site.push({"other": b"content"}, "--delete-anyway")
     # A pull with --delete-anyway leaves this if it is killed before its switch.
     write_tree(site.dest / "trees/.next", {"other": b"content"})
-    assert "--delete-anyway" in run("pull", site.dest, "--atomic", server=server, codes=(5,)).stderr
+    assert "--delete-anyway" in run(*deploying_once(site.dest), server=server, codes=(5,)).stderr
     assert read_tree(site.current) == release(1)
 
 
@@ -234,7 +248,7 @@ def test_a_pull_without_the_command_does_not_count_as_its_success(site, tmp_path
 def test_the_first_switch_warns_of_the_files_of_an_ordinary_pull(site, server, tmp_path):
     site.push(release(1))
     run("pull", site.dest, server=server)
-    pulls = [run("pull", dest, "--atomic", server=server) for dest in (site.dest, site.dest, tmp_path / "new")]
+    pulls = [run(*deploying_once(dest), server=server) for dest in (site.dest, site.dest, tmp_path / "new")]
     assert ["has other files" in pull.stderr for pull in pulls] == [True, False, False]
     assert (site.dest / "d0/f0").exists()
 
@@ -244,14 +258,15 @@ def test_no_pull_writes_into_a_deployed_tree(site, server):
     site.pull()
     site.push(release(2))
     for dest in (site.current, f"{site.current}/", site.current.resolve(), site.current / "new/deeper"):
-        for flags in ([], ["--atomic"]):
-            assert "must not change" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
+        for command in (["pull", dest], deploying_once(dest)):
+            assert "must not change" in run(*command, server=server, codes=(5,)).stderr
+    assert not (site.current / "new").exists()
     assert run_json("pull", site.current, "--delete", "--dry-run", server=server)["entries_changed"] == 12
     assert read_tree(site.current) == release(1)
 
 
 def test_an_excluded_directory_that_cannot_be_linked_stops_the_switch(site, server):
-    pull = ["pull", site.dest, "--atomic", "--keep", "1", "--exclude", "uploads"]
+    pull = deploying_once(site.dest, "--keep", "1", "--exclude", "uploads")
     site.push(release(1))
     run(*pull, server=server)
     uploads = write_tree(site.current / "uploads", {"photo": b"only copy"})
@@ -271,7 +286,7 @@ def test_archives_and_read_only_directories(site, server):
     (site.source / "d1").chmod(0o555)
     for number in range(3):
         site.push({"counter": str(number).encode()}, "--archive")
-        run_unprivileged("pull", site.dest, "--atomic", "--keep", "1", server=server)
+        run_unprivileged(*deploying_once(site.dest, "--keep", "1"), server=server)
         assert len(trees(site.dest)) == 1
         assert stat.S_IMODE((site.current / "d1").stat().st_mode) == 0o555
         assert (site.current / "twin").samefile(site.current / "d0/f3")
@@ -291,14 +306,14 @@ def test_excluded_files_move_to_the_next_tree(site):
 
 
 def test_the_only_copy_of_an_excluded_file_outlives_its_tree(site, server):
-    flags = ["--atomic", "--exclude", "/uploads/"]
+    deploy = deploying_once(site.dest, "--exclude", "/uploads/")
     site.push(release(1))
-    run("pull", site.dest, *flags, server=server)
+    run(*deploy, server=server)
     old = site.current.resolve()
     site.push(release(2))
-    run("pull", site.dest, *flags, server=server)
+    run(*deploy, server=server)
     write_tree(old, {"uploads/late": b"from a request that began before the switch"})
-    assert "uploads/late" in run("pull", site.dest, "--keep", "1", *flags, server=server).stderr
+    assert "uploads/late" in run(*deploy, "--keep", "1", server=server).stderr
     assert not old.exists()
     assert read_tree(site.dest / "set-aside" / old.name) == {
         "uploads/late": b"from a request that began before the switch"
@@ -326,19 +341,18 @@ def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
 
 
 def test_destinations_and_flags_that_do_not_fit_are_refused(site, server, tmp_path):
-    def refusal(dest, *flags, code=5):
-        return run("pull", dest, *flags, server=server, codes=(code,)).stderr
+    def refusal(*command, code=5):
+        return run(*command, server=server, codes=(code,)).stderr
 
-    assert "no keyspace" in refusal(site.dest, "--atomic", code=1)
+    assert "no keyspace" in refusal(*deploying_once(site.dest), code=1)
     run("put", "key", "value", "--keyspace", "plain", server=server)
-    assert "plain keyspace" in refusal(site.dest, "--atomic", "--keyspace", "plain")
+    assert "plain holds keys, not a directory" in refusal(*deploying_once(site.dest, name="plain"))
     site.push(release(1))
-    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete", code=64)
-    assert "needs --atomic" in refusal(site.dest, "--exec", "true", code=64)
+    assert "--no-delete" in refusal(*deploying_once(site.dest, "--no-delete"), code=64)
     assert not site.dest.exists()
     taken = write_tree(tmp_path / "taken", {"current/mine": b"data"})
-    assert "move it away" in refusal(taken, "--atomic")
+    assert "move it away" in refusal(*deploying_once(taken))
     assert read_tree(taken) == {"current/mine": b"data"}
     site.pull()
-    assert "add --atomic" in refusal(site.dest)
+    assert "holds a deployment: use `deploy`" in refusal("pull", site.dest)
     assert read_tree(site.current) == release(1)
