@@ -5,15 +5,16 @@ import StreamDiffService
 import StreamDiffStores
 import StreamDiffTransport
 
-struct Pull: KeyspaceCommand {
+struct Pull: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "pull",
     abstract: "Copy a keyspace to a directory, a file, etcd or Redis.",
+    usage: "streamdiff pull [<options>] [<name[:channel]>] <dest>",
     discussion: """
       Examples:
-        streamdiff pull ./copy --keyspace site
-        streamdiff pull ./copy --keyspace site --follow
-        streamdiff pull users.ndjson --keyspace users
+        streamdiff pull site ./copy
+        streamdiff pull site ./copy --follow
+        streamdiff pull users users.ndjson
         streamdiff pull ./copy --repo https://cdn.example.com/site --trust key.pub
 
       Only what differs is fetched, and each file has its old or its new content, whatever happens. In a directory, a pull \
@@ -44,33 +45,42 @@ struct Pull: KeyspaceCommand {
       settings take precedence, and the pull prints the requests that it declines.
 
       --repo reads a repository instead of a server: a directory, s3://BUCKET/PREFIX, or an http(s):// URL, which \
-      needs --trust or --root. If the repository has only one keyspace, --keyspace is not needed.
+      needs --trust or --root. If the repository has only one keyspace, NAME is not needed.
+
+      To switch a whole tree in one step, and to restart a service, use `streamdiff deploy`.
 
       More examples:
-        streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
-        streamdiff pull /srv/site --keyspace site --atomic --follow --at stable --unattended
-        streamdiff pull /models/bert --keyspace bert --atomic --wait 30m
-        streamdiff pull ./copy --keyspace site --dry-run
-        streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
-        streamdiff pull orders.ndjson --values --keyspace orders
-        streamdiff pull disk.img --file --keyspace disk
-        streamdiff pull - --keyspace users | grep berlin
-        streamdiff pull redis://127.0.0.1:6379 --prefix user: --keyspace users
+        streamdiff pull site ./copy --dry-run
+        streamdiff pull site:canary ./copy --exclude '*.log' --exclude /cache/
+        streamdiff pull orders orders.ndjson --values
+        streamdiff pull disk disk.img --file
+        streamdiff pull users - | grep berlin
+        streamdiff pull users redis://127.0.0.1:6379 --prefix user:
 
       \(Exit.table)
       """)
 
   @OptionGroup(title: "Pull") var flags: Flags
-  @OptionGroup(title: "Deployment") var deployment: DeploymentFlags
-  @OptionGroup(title: "Deployment") var reports: ReportFlags
-  @OptionGroup(title: "Repository") var repository: PullRepositoryOptions
-  @OptionGroup(title: "Repository") var reading: RepositoryReadFlags
+  @OptionGroup(title: "Repository") var repository: RepositoryFlags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation (requested from the server)") var tunables: TunableOptions
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(
-    help: "A directory, a file of NDJSON, etcd://HOST:PORT, redis://HOST:PORT, or - for standard output.")
-  var dest: LocationArgument
+    help: ArgumentHelp(
+      "The keyspace, in place of --keyspace. The command then finds its token as `deploy` does.",
+      valueName: "name[:channel]"), completion: .file())
+  private var first: String?
+  @Argument(
+    help: ArgumentHelp(
+      "A directory, a file of NDJSON, etcd://HOST:PORT, redis://HOST:PORT, or - for standard output.",
+      valueName: "dest"), completion: .file())
+  private var second: String?
+
+  struct RepositoryFlags: ParsableArguments {
+    @Option(help: ArgumentHelp("Pull from this repository instead of a server.", valueName: "url"))
+    var repo: String?
+    @OptionGroup var reading: StoredSourceOptions
+  }
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -99,6 +109,16 @@ struct Pull: KeyspaceCommand {
           + "directory push (default: 60s). With --follow, only the latter.",
         valueName: "60s|5m"))
     var wait: TimeSpan?
+    @Option(
+      help: ArgumentHelp(
+        "With --follow, the time between polls, or between reports to a server. Default: 10s.",
+        valueName: "time"))
+    var interval: TimeSpan?
+    @Option(
+      help: ArgumentHelp(
+        "With --follow, this machine's name for `rollout status`. Default: the host's name.",
+        valueName: "name"))
+    var name: String?
     @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
       name: .customLong("path"), parsing: .singleValue,
@@ -106,16 +126,6 @@ struct Pull: KeyspaceCommand {
     var paths: [String] = []
     @OptionGroup var exclusions: ExcludeOptions
     @Option(help: .hidden) var trace: String?
-
-    /// The tag that `--at` names, if it is one.
-    var tag: VersionTag? { at.flatMap { VersionTag($0) } }
-
-    /// What `--at` pins on a server. The pull resolves a tag itself, because that may move.
-    var snapshot: SnapshotReadOptions {
-      var options = SnapshotReadOptions()
-      options.at = tag == nil ? at : nil
-      return options
-    }
   }
 
   var keyspace: KeyspaceOptions {
@@ -123,30 +133,41 @@ struct Pull: KeyspaceCommand {
     set { flags.keyspace = newValue }
   }
 
+  var selection: ChannelSelection? {
+    get throws { try second == nil ? nil : first.map(ChannelSelection.parse) }
+  }
+  var readsBackup: Bool { repository.repo != nil || reading.backup != nil }
+
+  var dest: LocationArgument { LocationArgument(argument: second ?? first ?? "") }
+  private var reading: StoredSourceOptions { repository.reading }
+  /// `--at`, together with the channel of NAME.
+  private var at: String? { SnapshotReadOptions(at: flags.at).completed(by: try? selection).at }
+  private var tag: VersionTag? { at.flatMap { VersionTag($0) } }
+
   func validate() throws {
+    guard first != nil else { throw ValidationError("Missing expected argument '<dest>'") }
+    try validateSource(named: try selection)
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }
     if flags.follow, flags.dryRun || dest.isStream {
       throw ValidationError(
         "--follow cannot be used with --dry-run or standard output; see `streamdiff watch`")
     }
-    if flags.follow, flags.at != nil, flags.tag == nil, flags.at != VersionChoice.newestName {
+    if flags.follow, at != nil, tag == nil, at != VersionChoice.newestName {
       throw ValidationError(
         "--follow cannot be used with --at, unless that names a tag or @newest: only those can move")
     }
-    try flags.massDeletion.validate(
-      follows: flags.follow || deployment.atomic, deletesAnyway: flags.deleteAnyway)
+    try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     guard flags.follow || flags.wait == nil || dest.local != nil && !dest.isStream else {
       throw ValidationError(
         "--wait needs --follow, or a directory or a file as DEST, whose lock it waits for")
     }
-    guard flags.follow || !flags.waitForKeyspace else {
-      throw ValidationError("--wait-for-keyspace needs --follow")
-    }
-    guard flags.follow || !deployment.unattended else { throw ValidationError("--unattended needs --follow") }
-    guard !(flags.acceptLoss && deployment.unattended) else {
-      throw ValidationError(
-        "--accept-loss cannot be used with --unattended: give it to one pull without --follow")
+    let forFollowers: [(flag: String, isGiven: Bool)] = [
+      ("--wait-for-keyspace", flags.waitForKeyspace), ("--interval", flags.interval != nil),
+      ("--name", flags.name != nil),
+    ]
+    if !flags.follow, let flag = forFollowers.first(where: \.isGiven)?.flag {
+      throw ValidationError("\(flag) needs --follow")
     }
     guard flags.trace == nil else {
       throw ValidationError(
@@ -156,16 +177,47 @@ struct Pull: KeyspaceCommand {
       let other = flags.delete ? "--delete" : "--delete-anyway"
       throw ValidationError("--no-delete and \(other) contradict each other")
     }
-    guard !(flags.noDelete && deployment.atomic) else {
-      throw ValidationError("--no-delete would mix versions: omit it, or --atomic")
-    }
-    guard !(flags.delete && deployment.atomic) else {
-      throw ValidationError(
-        "--delete has no effect with --atomic, whose new tree holds only the keyspace's files")
-    }
-    try validateReports()
-    try validateRepository()
+    try ReportFlags.check(name: flags.name)
     _ = try tunables.requested()
+  }
+
+  private func validateSource(named name: ChannelSelection?) throws {
+    func refuse(_ condition: Bool, _ message: String) throws {
+      if condition { throw ValidationError(message) }
+    }
+    guard let url = repository.repo else {
+      try refuse(reading.root != nil, "--root needs --repo")
+      if try reading.backupRead(at: flags.at, channel: name?.channel) != nil {
+        return try refuse(flags.follow, "a backup does not change: omit --follow")
+      }
+      try refuse(
+        reading.web.headerFile != nil || reading.keys.acceptDisk != nil,
+        "--header-file and --accept-disk need --repo")
+      try refuse(reading.keys.areGiven, "--trust and --encrypt-key need --repo")
+      try ReportFlags.check(interval: flags.interval)
+      return try SnapshotReadOptions(at: flags.at).validate(with: name)
+    }
+    try refuse(reading.backup != nil, "give either --repo or --backup")
+    try refuse(name?.channel != nil && flags.at != nil, "give either NAME:CHANNEL or --at")
+    try refuse(
+      server.tokenFile != nil || server.login, "a token has no effect with --repo, which needs no server")
+    try refuse(
+      server.server != nil || server.remote != nil || server.zone != nil,
+      "--repo needs no server: omit --server, --remote and --zone")
+    if let setting = tunables.firstForServers {
+      throw ValidationError("--\(setting.name) is a request to a server, and has no effect with --repo")
+    }
+    try refuse(
+      flags.name != nil,
+      "--name has no effect with --repo: readers of a repository do not report, so `rollout status` does not list them"
+    )
+    try refuse(
+      flags.follow && tag != nil && at.flatMap { RepositoryHead.Selector($0) } != nil,
+      "--follow cannot be used with a time in --at: only a tag can move")
+    try refuse(flags.interval?.duration == .zero, "--interval must be above zero")
+    try refuse(
+      reading.root != nil && flags.follow, "--root names one state, so --follow needs --trust instead")
+    _ = try RepositoryRead(url, reading, at: at)
   }
 
   func run(on connection: Connection) async throws {
@@ -174,17 +226,20 @@ struct Pull: KeyspaceCommand {
     tunables.warnWithoutEffect()
     do {
       var runner = PullRunner(
-        connection: connection, keyspace: keyspace.name, tag: flags.tag, dest: dest,
+        connection: connection, keyspace: keyspace.name, tag: tag, dest: dest,
         options: options(excluding: patterns), observer: server.observer, follows: flags.follow,
-        name: reports.name, interval: reading.interval?.duration)
+        name: flags.name, interval: flags.interval?.duration)
       runner.observer.listsChanges = flags.verbose
-      runner.pinned = flags.snapshot.at
+      runner.pinned = tag == nil ? at : nil
       runner.waitsForKeyspace = flags.waitForKeyspace
       runner.followsDeadlines = store.ttl
       runner.beforeRound = check
-      runner.repositoryURL = repository.repo
-      runner.backup = try backupRead()
-      runner.openRepository = { try repositoryPull() }
+      runner.backup = try reading.backupRead(at: at)
+      let stored = try repository.repo.map { try RepositoryRead($0, reading, at: at) }
+      let name: KeyspaceName? = keyspace.given == nil && keyspace.name == .default ? nil : keyspace.name
+      runner.openRepository = { [acceptsLoss = flags.acceptLoss] in
+        try stored?.open(name, pollingEvery: $0, acceptsLoss: acceptsLoss)
+      }
       try await runner.run(to: store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction)))
     } catch {
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
@@ -198,9 +253,7 @@ struct Pull: KeyspaceCommand {
       {
         throw Exit.because(of: error, on: connection, adding: ", or pass --wait TIME")
       }
-      let couldWait = flags.follow && deployment.atomic && !deployment.unattended
-      let hint = "; with --unattended, the pull retries after any failure but wrong usage"
-      throw Exit.because(of: error, on: connection, adding: couldWait ? hint : "")
+      throw Exit.because(of: error, on: connection)
     }
   }
 
@@ -213,24 +266,13 @@ struct Pull: KeyspaceCommand {
     options.format = flags.output.format
     options.keyField = flags.output.key
     options.cache.readsEverything = flags.checksum
-    options.deployment = deployment.options
     options.requestedSettings = tunables.given
     options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
     if let wait = flags.wait?.duration {
       options.wait = wait
       if !flags.follow { options.lockWait = wait }
     }
-    options.inputs = inputs
+    options.inputs = reading.inputs + flags.exclusions.inputs
     return options
   }
-
-  /// The files that flags name. The client adds its TLS files.
-  private var inputs: [PullInput] {
-    let files = [
-      PullInput("--trust", repository.keys.trust), PullInput("--encrypt-key", repository.keys.encryptKey),
-      PullInput("--header-file", repository.web.headerFile),
-    ]
-    return (files + flags.exclusions.excludeFrom.map { PullInput("--exclude-from", $0) }).compactMap(\.self)
-  }
-
 }

@@ -26,13 +26,13 @@ struct PullRunner: Sendable {
   var beforeRound: @Sendable () async throws -> Void = {}
   var repositoryURL: String?
   var backup: BackupRead?
-  /// Returns `nil` for a pull from a server.
-  var openRepository: @Sendable () throws -> RepositoryPull? = { nil }
+  /// Takes the time between polls, which is `nil` for a single pull. Returns `nil` for a pull from a server.
+  var openRepository: @Sendable (Duration?) throws -> RepositoryPull? = { _ in nil }
 
   /// A follower says only once that its patches ignore some settings.
   let needsPatchNote: AsyncCondition<Bool> = AsyncCondition(true)
 
-  var isAtomic: Bool { options.deployment != nil }
+  var deployment: DeploymentOptions? { options.deployment }
 
   func run(to location: TransferLocation) async throws {
     do { try await runRounds(to: location) } catch let refusal as ClientFailure {
@@ -45,13 +45,12 @@ struct PullRunner: Sendable {
 
   private func runRounds(to location: TransferLocation) async throws {
     var options = options
-    options.deployment?.name = name
     if self.observer.listsChanges { options.onChange = { print($0.line(isJSON: connection.json)) } }
     if connection.remote != nil, let file = PullInput("the remotes file", Remotes.path) {
       options.inputs.append(file)
     }
     // A signal cancels these pulls, which also ends the command of --exec.
-    let isCancelled = follows || isAtomic
+    let isCancelled = follows || deployment != nil
     let signals = SignalHandler.signalsWithHangUp
     var observer = observer
     observer.handlesSignals = !isCancelled
@@ -76,14 +75,14 @@ struct PullRunner: Sendable {
   private func report(
     _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
   ) {
-    let deploys = isAtomic && !options.isDryRun
+    let deploys = deployment != nil && !options.isDryRun
     if result.patches > 0,
       let note = TunableOptions.note(onPatchWith: options.requestedSettings, isStored: true),
       needsPatchNote.withLock({ exchange(&$0, with: false) })
     {
       Output.complain(note)
     }
-    defer { DeploymentOutput.complain(about: result.deployed, hasHealth: options.deployment?.health != nil) }
+    defer { DeploymentOutput.complain(about: result.deployed, hasHealth: deployment?.health != nil) }
     if connection.json {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []
       if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
@@ -132,24 +131,22 @@ struct PullRunner: Sendable {
       report(result, of: keyspace)
       return result
     }
-    if let stored = try openRepository() {
+    if let stored = try open(pollingEvery: nil) {
       Allocator.returnMemoryAtOnce()
       let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))
       report(result)
       return result.pulled
     }
-    var snapshot = SnapshotReadOptions()
-    snapshot.at = pinned
     let result = try await reporting(over: connection.client(), about: location) { client, reporter in
       client.groupMemory?.setLossPolicy(options.lossPolicy)
       func pull(from source: ServerSource) async throws -> PullResult {
         try await PullDriver(source, to: location, options, observer, reporter: reporter).pull()
       }
       // A channel may move before a deployment's switch, so the source reads it itself.
-      if tag != nil || isAtomic && pinned == nil {
+      if tag != nil || deployment != nil && pinned == nil {
         return try await pull(from: ServerSource(client, keyspace, at: tag, prefersStable: true))
       }
-      return try await snapshot.read(keyspace, with: client) {
+      return try await SnapshotReadOptions(at: pinned).read(keyspace, with: client) {
         try await pull(from: ServerSource($0, keyspace, at: nil))
       }
     }
@@ -164,7 +161,8 @@ struct PullRunner: Sendable {
     (following.waitsForKeyspace, following.followsDeadlines, following.reports) = (
       waitsForKeyspace, followsDeadlines, true
     )
-    if let stored = try await waitingForCredentials(openRepository) {
+    let polls: Duration = interval ?? RepositorySource.standardInterval
+    if let stored = try await waitingForCredentials({ try open(pollingEvery: polls) }) {
       Allocator.returnMemoryAtOnce()
       let source = RepositorySource(stored, following: following, interval: interval)
       return try await PullDriver(
@@ -189,9 +187,16 @@ struct PullRunner: Sendable {
     }
   }
 
-  /// An unattended follower waits for a key that is still missing, and for a certificate that is not valid by its clock.
+  private func open(pollingEvery interval: Duration?) throws -> RepositoryPull? {
+    let pull: RepositoryPull? = try openRepository(interval)
+    let rate: Setting? = options.requestedSettings.first { $0.name == Tunable.rateMax.rawValue }
+    _ = try pull?.repository.limited(to: rate?.value)
+    return pull
+  }
+
+  /// A deployment waits for a key that is still missing, and for a certificate that is not valid by its clock.
   private func waitingForCredentials<Value>(_ open: () throws -> Value) async throws -> Value {
-    guard options.deployment?.isUnattended == true else { return try open() }
+    guard deployment != nil else { return try open() }
     // Waiting cannot correct an address, or a connection that would not be encrypted.
     if let url = repositoryURL {
       _ = try RepositoryAddress(url)

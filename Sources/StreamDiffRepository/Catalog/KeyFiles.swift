@@ -137,7 +137,7 @@ private enum KeyFile {
       unlink(PathText.cString(path))
       throw error
     }
-    let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? "."
+    let directory = BytePath(path).parentText ?? "."
     let parent = open(PathText.cString(directory), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     guard parent >= 0 else { return }
     defer { close(parent) }

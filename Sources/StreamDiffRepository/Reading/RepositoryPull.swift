@@ -62,11 +62,11 @@ package struct RepositoryPull: Sendable {
 
   package init(_ repository: Repository) { self.repository = repository }
 
-  package init(of target: ChannelReference, in repository: Repository) {
+  package init(of name: KeyspaceName, at version: RepositoryHead.Selector?, in repository: Repository) {
     self.repository = repository
-    application = target.keyspace
-    keyspace = target.keyspace
-    version = .tag(target.channel)
+    application = name
+    keyspace = name
+    self.version = version
   }
 
   var namesNoVersion: Bool { version == nil && root == nil }
@@ -89,7 +89,7 @@ package struct RepositoryPull: Sendable {
   package func run(
     to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
   ) async throws -> Result {
-    let source = RepositorySource(self, isAtomic: options.deployment != nil)
+    let source = RepositorySource(self, isAtomic: options.layout != nil)
     return source.complete(
       try await PullDriver(source, to: destination, options, observer).pull(), warn: observer.warn)
   }

@@ -46,7 +46,7 @@ package struct StoreCredentials: Sendable {
 
   /// - Throws: `.unsuitable` with the number of the faulty line, but none of its text.
   package init(parsing bytes: [UInt8], path: String) throws(StoreError) {
-    let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? ""
+    let directory = BytePath(path).parentText ?? ""
     let lines: [String]
     do { lines = try ConfigurationText.lines(of: bytes) } catch {
       throw StoreError(.unsuitable, "\(path), \(error)")

@@ -21,7 +21,7 @@ struct AddressStore: Sendable {
     let service = UserDirectory.absolutePath(in: "STATE_DIRECTORY").flatMap {
       $0.contains("/streamdiff-deploy/") ? $0 : nil
     }
-    let parents: [String?] = [service, UserDirectory.state.path(), ScanCache.standard.directory]
+    let parents: [String?] = [service, UserDirectory.state.path(), UserDirectory.scans]
     return parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: suffix) }
   }
 

@@ -7,16 +7,19 @@ package struct RepositorySettings: Equatable, Sendable {
   package var trust: String?
   package var encryptKey: String?
   package var headerFile: String?
+  /// Whether `address` is that of a repository itself, in which NAME is a keyspace.
+  package var isExact: Bool
 
   package init(
     address: String? = nil, signKey: String? = nil, trust: String? = nil, encryptKey: String? = nil,
-    headerFile: String? = nil
+    headerFile: String? = nil, isExact: Bool = false
   ) {
     self.address = address
     self.signKey = signKey
     self.trust = trust
     self.encryptKey = encryptKey
     self.headerFile = headerFile
+    self.isExact = isExact
   }
 
   package var isEmpty: Bool { self == RepositorySettings() }
@@ -24,7 +27,8 @@ package struct RepositorySettings: Equatable, Sendable {
   /// The settings that are given, with the names of their flags.
   package var flags: [(name: String, value: String)] {
     let all: [(String, String?)] = [
-      ("--repo", address), ("--sign-key", signKey), ("--trust", trust), ("--encrypt-key", encryptKey),
+      (isExact ? "--from" : "--repo", address), ("--sign-key", signKey), ("--trust", trust),
+      ("--encrypt-key", encryptKey),
       ("--header-file", headerFile),
     ]
     return all.compactMap { name, value in value.map { (name, $0) } }
@@ -35,6 +39,6 @@ package struct RepositorySettings: Equatable, Sendable {
     RepositorySettings(
       address: address ?? defaults.address, signKey: signKey ?? defaults.signKey,
       trust: trust ?? defaults.trust, encryptKey: encryptKey ?? defaults.encryptKey,
-      headerFile: headerFile ?? defaults.headerFile)
+      headerFile: headerFile ?? defaults.headerFile, isExact: isExact)
   }
 }

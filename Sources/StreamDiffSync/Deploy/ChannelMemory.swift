@@ -4,13 +4,13 @@ import Synchronization
 /// Remembers the channel that a destination follows, so that a pull of anything else can warn.
 ///
 /// A deployment keeps the name in its own state, and any other destination in the user's cache. Errors are ignored.
-final class ChannelMemory: Sendable {
+package final class ChannelMemory: Sendable {
   /// Limits for the files in the cache.
   private static let maximumFiles: Int = 256
   private static let fileBytes: Int = 1024
 
   private let path: String
-  private let isDeployment: Bool
+  private let layout: (any PullLayout)?
   private let cacheDirectory: String?
   private let pulled: VersionTag?
   private let readsDefault: Bool
@@ -22,11 +22,11 @@ final class ChannelMemory: Sendable {
   init?(of destination: TransferLocation, from source: any VersionSource, _ options: PullOptions) {
     guard case .path(let path) = destination else { return nil }
     self.path = path
-    isDeployment = options.deployment != nil
+    layout = options.layout
     cacheDirectory = options.cache.directory
     pulled = source.tag
     readsDefault = source.readsDefaultVersion
-    followed = isDeployment || options.follows ? source.tag : nil
+    followed = layout != nil || source.following != nil ? source.tag : nil
   }
 
   /// Warns if the destination followed another channel. Call it before the first round.
@@ -49,8 +49,8 @@ final class ChannelMemory: Sendable {
     await FileThreads.run { [self] in
       guard read() != followed else { return }
       let bytes = Array((followed?.description ?? "").utf8)
-      if isDeployment {
-        try? RecordFile(ofDeploymentAt: path).write(channel: bytes)
+      if let layout {
+        try? layout.save(channel: bytes, in: path)
       } else if let (files, name) = cacheEntry {
         try? files.write(bytes, as: name, isDurable: false)
         files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumFiles * Self.fileBytes)
@@ -59,10 +59,10 @@ final class ChannelMemory: Sendable {
   }
 
   private func read() -> VersionTag? {
-    let bytes =
-      isDeployment
-      ? RecordFile(ofDeploymentAt: path).readChannel()
-      : cacheEntry.flatMap { $0.files.read($0.name, limit: Self.fileBytes) }
+    let bytes: [UInt8]? =
+      if let layout { layout.savedChannel(in: path) } else {
+        cacheEntry.flatMap { $0.files.read($0.name, limit: Self.fileBytes) }
+      }
     return bytes.flatMap { VersionTag(String(decoding: $0, as: UTF8.self)) }
   }
 

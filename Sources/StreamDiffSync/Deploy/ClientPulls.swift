@@ -11,7 +11,7 @@ extension StreamDiffClient {
     try await pull(keyspace, at: nil, to: destination, options: options, onWarning: onWarning)
   }
 
-  /// Pulls the version that a tag names. An atomic pull does not switch to it if it is withdrawn meanwhile, but reads the
+  /// Pulls the version that a tag names. A deployment does not switch to it if it is withdrawn meanwhile, but reads the
   /// tag again.
   /// - Parameter tag: `nil` for `stable`, or for the newest content if the keyspace has never had that channel.
   public func pull(

@@ -35,12 +35,12 @@ final class CopyDriver: RoundDriver {
     }
   }
 
-  func runRound(_ options: PullOptions) async throws -> RoundEnd {
-    var round = SourceRound(job, options)
+  func runRound(_ run: PullRun) async throws -> RoundEnd {
+    var round = SourceRound(job, run)
     var pulled: PullResult?
     var failure: (any Error)?
     update { $0.begin() }
-    await job.source.beginRound(in: PullSpace(of: job.destination, options))
+    await job.source.beginRound(in: PullSpace(of: job.destination, job.options))
     do { pulled = try await copy(&round) } catch { failure = error }
     if let failure = failure.map({ ClientFailure($0) }), !Task.isCancelled {
       // A version that the tag has left may be forgotten at once.
@@ -50,16 +50,16 @@ final class CopyDriver: RoundDriver {
     await round.close(after: failure, isDone: pulled != nil)
     if let failure {
       try Task.checkCancellation()
-      return RoundEnd(source: round, action: machine.action, result: .failure(failure))
+      return RoundEnd(source: round, result: .failure(failure))
     }
     round.endTransfer(&pulled)
-    if options.isDryRun {
+    if job.options.isDryRun {
       if let refusal = plannedRefusal.withLock({ $0 }) { pulled?.refusal = refusal }
     } else if pulled != nil {
       await channel?.save()
       if let origin, let latest = machine.origin { await FileThreads.run { origin.write(latest) } }
     }
-    return RoundEnd(source: round, action: machine.action, result: .success(pulled))
+    return RoundEnd(source: round, result: .success(pulled))
   }
 
   /// - Returns: `nil` while the tag is missing.
@@ -71,8 +71,8 @@ final class CopyDriver: RoundDriver {
     try await round.startTransfer()
     update { [reader = round.reader] in $0.resolved(hasTarget: reader != nil, reader?.content) }
     guard let reader = round.reader else { return nil }
-    try await PatternCheck.run(try round.options.exclusions(), in: job.destination)
-    try TreeSwitcher.checkOrdinaryPull(to: job.destination, round.options)
+    try await PatternCheck.run(try round.run.options.exclusions(), in: job.destination)
+    try DeploymentLayout.checkOrdinaryPull(to: job.destination, job.options)
     let pulled = try await round.read { [self] offer, pushState in
       let place = if let position { position } else { try await reader.position() }
       let objection = update { $0.offered(offer, at: place) }
@@ -80,10 +80,11 @@ final class CopyDriver: RoundDriver {
       guard let refusal = loss ?? refusal(of: pushState, in: reader.keyspace) else { return }
       guard job.options.isDryRun else { throw refusal }
       plannedRefusal.withLock { $0 = refusal }
-    } _: { reader, options in
-      try await PullTransfer(
-        keyspace: reader.keyspace, dest: job.destination, options: options, observer: job.observer
-      ).run(reader.client)
+    } _: { reader, run in
+      let records = PullRecordStore(directory: job.options.stateDirectory, memory: job.unsavedRecord)
+      let destination = PullDestination(inPlace: job.destination, run, records: records)
+      return try await PullTransfer(of: reader.keyspace, into: destination, run, job.observer).run(
+        reader.client)
     }
     update { $0.copied(skipped: pulled.skippedEntries) }
     return pulled
@@ -119,7 +120,7 @@ final class CopyDriver: RoundDriver {
     while true {
       try await Task.sleep(for: Self.auditInterval)
       let exists = await FileThreads.run { PathText.exists(path) }
-      update { $0.note(exists ? .intact(other: nil) : .gone) }
+      update { $0.noteDestination(exists: exists) }
     }
   }
 }

@@ -22,9 +22,9 @@ extension DeploymentDriver {
   }
 
   /// What a round runs after a switch.
-  func serviceStart(_ options: DeploymentOptions?) -> (@Sendable (DeployedTree) async throws -> Void)? {
-    guard let health = options?.health else { return options?.activate }
-    return { tree in try await health.start(tree, by: options?.activate, for: self) }
+  var serviceStart: (@Sendable (DeployedTree) async throws -> Void)? {
+    guard let health = deploying.health else { return deploying.activate }
+    return { tree in try await health.start(tree, by: self.deploying.activate, for: self) }
   }
 
   /// Whether a rollback has ended the reason to wait for the service that is starting.

@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffTransport
 import Synchronization
 
-/// Runs the rounds of an atomic pull. A `DeploymentMachine` decides each step, and a `PullRound` performs it.
+/// Runs the rounds of a deployment. A `DeploymentMachine` decides each step, and a `PullRound` performs it.
 ///
 /// Each round begins with what `DeploymentSite` finds on disk, so a kill and another pull are ordinary inputs. A round
 /// may take its version from a watch that lags, because it confirms the channel before the switch.
@@ -25,7 +25,7 @@ final class DeploymentDriver: RoundDriver {
     self.job = job
     self.deploying = deploying
     self.channel = channel
-    site = DeploymentSite(at: job.destination.name, under: job.options.claim)
+    site = DeploymentSite(at: job.destination.name, under: job.claim)
     deaths = DeathCounter(ofDeploymentAt: job.destination.name)
     state = AsyncCondition(DeploymentMachine(Self.settings(of: job, deploying)))
   }
@@ -71,6 +71,8 @@ final class DeploymentDriver: RoundDriver {
     }
   }
 
+  func note(_ news: DeploymentNews) { update { $0.note(news) } }
+
   /// Waits until `result` has a value for the machine.
   func wait<Value: Sendable>(for result: @escaping @Sendable (DeploymentMachine) -> Value?) async throws
     -> Value
@@ -80,25 +82,29 @@ final class DeploymentDriver: RoundDriver {
 
   // MARK: One round
 
-  func runRound(_ options: PullOptions) async throws -> RoundEnd {
-    let round = try await runRound(options, isOffline: false)
+  func runRound(_ run: PullRun) async throws -> RoundEnd {
+    let round = try await runRound(run, isOffline: false)
+    let isComplete: Bool =
+      round.result.map { $0.deployed?.activationFailure == nil }
+      ?? (machine.action == .finish(.noTarget(isComplete: true)))
     return RoundEnd(
-      source: round.source, action: machine.action, result: Result { try result(of: round) },
+      source: round.source, result: Result { try result(of: round) }, isComplete: isComplete,
       needsAnotherRound: machine.rules.needsAnotherRound)
   }
 
   /// Steps the machine until a round ends with anything but a withdrawal.
   /// - Parameter isOffline: stops before the first question to the source.
-  private func runRound(_ options: PullOptions, isOffline: Bool) async throws -> PullRound {
+  private func runRound(_ run: PullRun, isOffline: Bool) async throws -> PullRound {
+    let options: PullOptions = run.options
     while true {
-      var round = try await PullRound(self, options)
+      var round = try await PullRound(self, run)
       let found = await site.inspect()
       noteChannel()
       let earlierDeaths = await readDeaths()
       update { machine in
         machine.begin(at: found, now: now)
         if let earlierDeaths, !machine.live.isRunning(earlierDeaths.content) {
-          machine.noteDeaths(earlierDeaths)
+          machine.note(.deaths(earlierDeaths))
         }
       }
       var interruption: (any Error)?
@@ -203,7 +209,7 @@ final class DeploymentDriver: RoundDriver {
       let failure = await FileThreads.run { self.deaths.begin(content, in: deployment) }
       guard let failure, !hasReportedDeaths.exchange(true, ordering: .relaxed) else { return }
       observer.warn(failure.message)
-      update { $0.noteDeaths(failure) }
+      note(.deaths(failure))
       await reporter?.reportNow()
     case .confirm: break
     default:
@@ -229,9 +235,9 @@ final class DeploymentDriver: RoundDriver {
     }
     do {
       // Wrong usage ends even an unattended follower, and an interrupted rollback does not wait for the source.
-      let local = try await PullRound(self, job.options).trees.local
+      let local = try await PullRound(self, PullRun(of: job)).trees.local
       audit.withLock { $0 = DestinationAudit(of: site.path, deploying: local) }
-      if !job.options.isDryRun { _ = try? await runRound(job.options, isOffline: true) }
+      if !job.options.isDryRun { _ = try? await runRound(PullRun(of: job), isOffline: true) }
       try await runUntilFirstEnds(tasks)
     } catch {
       await site.removeSpare()
@@ -254,7 +260,7 @@ final class DeploymentDriver: RoundDriver {
     }
     try await audit.run(expecting: current) { found in
       let before = machine.drift
-      update { $0.note(found) }
+      note(.audit(found))
       if let drift = machine.drift, drift != before { observer.warn(drift.message) }
     }
   }

@@ -42,7 +42,7 @@ final class IncomingVersion: Sendable {
 
   /// - Returns: nothing if the version has no such file.
   private func readFile() async throws -> [UInt8] {
-    let path = Array(HoldLifts.fileName.utf8)
+    let path = Array(ExcludeFile.holdsFile.utf8)
     let key = DirectoryKey.record(path)
     guard let entry = try await client.entries(after: path, limit: 1, in: keyspace).first, entry.key == key
     else { return [] }
@@ -54,7 +54,7 @@ final class IncomingVersion: Sendable {
     return try items.flatMap { item in
       guard let piece = pieces.first(where: { SHA256.digest($0) == item.digest }) else {
         throw ClientFailure(
-          .verification, "the source lacks a part of \(HoldLifts.fileName)", isTransient: true)
+          .verification, "the source lacks a part of \(ExcludeFile.holdsFile)", isTransient: true)
       }
       return piece
     }
@@ -62,7 +62,7 @@ final class IncomingVersion: Sendable {
 
   private static func invalid(_ reason: String) -> ClientFailure {
     let detail =
-      "the application's files hold this version, and its \(HoldLifts.fileName) is invalid: \(reason)"
+      "the application's files hold this version, and its \(ExcludeFile.holdsFile) is invalid: \(reason)"
     return ClientFailure(.refused, detail).caused(by: .switchHeld)
   }
 }

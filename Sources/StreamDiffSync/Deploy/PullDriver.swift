@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffTransport
 
-/// Runs a pull from any source, once or continuously. A `CopyDriver` or a `DeploymentDriver` runs each round, and
+/// Runs a pull from any source, once or continuously. A `CopyDriver` or the driver of a `PullLayout` runs each round, and
 /// `FollowPolicy` decides what follows it. Each round compares Merkle trees, so no position in the source's log has to be stored.
 package struct PullDriver: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
@@ -18,11 +18,10 @@ package struct PullDriver: Sendable {
   ) {
     var options = options
     options.inputs += source.inputs
-    options.follows = source.following != nil
-    options.claim = source.following == nil && options.lockWait > .zero ? DestinationClaim() : nil
+    let waitsForLock: Bool = source.following == nil && options.lockWait > .zero
     job = PullJob(
       source: source, destination: destination, options: options, observer: observer, reporter: reporter,
-      beforeRound: beforeRound)
+      beforeRound: beforeRound, claim: waitsForLock ? DestinationClaim() : nil)
   }
 
   private var source: any VersionSource { job.source }
@@ -30,8 +29,8 @@ package struct PullDriver: Sendable {
   private var channel: ChannelMemory? { ChannelMemory(of: job.destination, from: source, job.options) }
 
   private func makeRounds(_ channel: ChannelMemory?) async -> any RoundDriver {
-    guard let deploying = job.options.deployment else { return await CopyDriver(job, channel) }
-    return DeploymentDriver(job, deploying, channel)
+    guard let layout = job.options.layout else { return await CopyDriver(job, channel) }
+    return layout.rounds(for: job, channel)
   }
 
   /// The same pull from another source.
@@ -54,7 +53,7 @@ package struct PullDriver: Sendable {
       let channel = channel
       await channel?.check(warn: observer.warn)
       return try await observer.timing {
-        guard let claim = job.options.claim else { return try await pullOnce(channel) }
+        guard let claim = job.claim else { return try await pullOnce(channel) }
         return try await pull(waitingFor: claim, channel)
       }
     } catch {
@@ -63,7 +62,7 @@ package struct PullDriver: Sendable {
   }
 
   private func pullOnce(_ channel: ChannelMemory?) async throws -> PullResult {
-    guard let result = try await makeRounds(channel).runRound(job.options).result.get() else {
+    guard let result = try await makeRounds(channel).runRound(PullRun(of: job)).result.get() else {
       preconditionFailure("a single pull has no target")
     }
     return result
@@ -133,9 +132,9 @@ package struct PullDriver: Sendable {
   {
     let loop = FollowLoop(source.follower, warn: observer.warn)
     loop.policy.isUnattended = following.isUnattended && !job.options.isDryRun
-    let edits = WatchedDestination(warn: observer.warn)
-    var options = job.options
-    (options.cache.watched, options.deadlineWarning) = (edits.tree, FirstWarning())
+    let edits: WatchedDestination? = job.options.layout == nil ? WatchedDestination(warn: observer.warn) : nil
+    var run = PullRun(of: job)
+    run.watched = edits?.tree
     // The reasons that the latest round has seen, and those of the round before it.
     var (seen, pulled) = (0, 0)
     var (isIncomplete, isUnfinished, isEdited) = (false, false, false)
@@ -143,27 +142,25 @@ package struct PullDriver: Sendable {
     var pushes: PushWaiter?
     try await loop.run(waitingFirst: true) {
       seen = try await settledChanges(of: following, after: pulled)
-      if await rounds.hasLostHold() { options.deletionTally = nil }
-      options.deletionTally =
-        options.deletionTally ?? DeletionTally(stops: options.stopsOnMassDeletion, warn: observer.warn)
-      await edits.roundBegins()
-      let round = try await observer.timing { [options] in try await rounds.runRound(options) }
+      if await rounds.hasLostHold() { run.deletionTally = nil }
+      run.deletionTally =
+        run.deletionTally ?? DeletionTally(stops: job.options.stopsOnMassDeletion, warn: observer.warn)
+      await edits?.roundBegins()
+      let round = try await observer.timing { [run] in try await rounds.runRound(run) }
       (seen, pushes) = (max(seen, round.source.changes), round.source.reader?.pushes)
       if round.needsAnotherRound { following.requestRound() }
       let isOnlyEdited = isEdited && seen == pulled
       do {
-        guard let result = try round.result.get() else {
-          return round.action == .finish(.noTarget(isComplete: true)) ? .complete : .incomplete
-        }
+        guard let result = try round.result.get() else { return round.isComplete ? .complete : .incomplete }
         let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
         // A round that has pulled a change before its event is followed by another, which has a result.
         let isRepair =
           isOnlyEdited && (isSame || result.summary.entriesChanged == 0) && result.isComplete && !isIncomplete
           && result.hasUnfinishedPush == isUnfinished
         isUnfinished = result.hasUnfinishedPush
-        edits.roundEnded(result, options, isRepair: isRepair)
+        edits?.roundEnded(result, job.options, isRepair: isRepair)
         if !isRepair { onRound(result) }
-        return result.hasSkippedFiles || result.deployed?.activationFailure != nil ? .incomplete : .complete
+        return result.hasSkippedFiles || !round.isComplete ? .incomplete : .complete
       } catch {
         let failure = ClientFailure(error)
         if failure.cause == .unfinishedPush { isUnfinished = true }
@@ -174,7 +171,7 @@ package struct PullDriver: Sendable {
         }
         guard isOnlyEdited, loop.ends(at: failure) else { throw failure }
         try await job.beforeRound()
-        edits.report(failedRepair: failure)
+        edits?.report(failedRepair: failure)
         return isIncomplete ? .incomplete : .complete
       }
     } waitForChange: { limit in
@@ -199,14 +196,14 @@ package struct PullDriver: Sendable {
 
   /// - Returns: whether the reason is an edit of the destination.
   private func waitForReason(
-    _ following: Following, after count: Int, atMost limit: Duration?, _ edits: WatchedDestination,
+    _ following: Following, after count: Int, atMost limit: Duration?, _ edits: WatchedDestination?,
     _ rounds: any RoundDriver,
     orEndOf pushes: PushWaiter?
   ) async throws -> Bool {
     try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await following.news.waitUnlessCancelled { $0.changes > count ? false : nil } }
-      if job.options.deployment == nil {
+      if let edits {
         group.addTask {
           try await edits.waitForEdit()
           return true

@@ -77,7 +77,7 @@ package final class PullReporter: Sendable {
 
   /// The transfer that is running.
   private struct Build {
-    var offer: DeploymentMachine.Offer?
+    var offer: SourceOffer?
     let start: ContinuousClock.Instant = .now
     let receivedBefore: UInt64
   }
@@ -108,12 +108,7 @@ package final class PullReporter: Sendable {
   /// `nil` until `identifyMachine` is called.
   var machineID: UInt64? { state.withLock(\.described.machineID) }
 
-  /// Takes the id that an atomic pull has saved, or chooses one for the driver to save. Call it before `reporting`.
-  package func identifyMachine(by destination: TransferLocation) async {
-    guard case .path(let path) = destination else { return }
-    let saved = await FileThreads.run { RecordFile(ofDeploymentAt: path).readMachineID() }
-    state.update { $0.described.machineID = saved ?? .random(in: 1 ... .max) }
-  }
+  func identifyMachine(as id: UInt64) { state.update { $0.described.machineID = id } }
 
   /// Names the channel that a pull without a version has turned out to read.
   func follow(_ channel: VersionTag?) { state.update { $0.described.channel = channel?.description ?? "" } }
@@ -175,19 +170,19 @@ package final class PullReporter: Sendable {
   /// - Parameter clockStart: the instant from which the machine's times count.
   func note(_ machine: some PullMachine, clockStart: ContinuousClock.Instant) {
     building.withLock { building in
-      guard case .build = machine.action else { return building = nil }
+      guard machine.phase == .transferring else { return building = nil }
       building = building ?? Build(receivedBefore: receivedBytes)
       building?.offer = machine.offer
     }
     wakeups.add(1)
-    let hasFinishedRound = if case .finish = machine.action { true } else { false }
+    let hasFinishedRound = if case .finished = machine.phase { true } else { false }
     state.update { state in
       machine.describe(in: &state.described)
       state.switchTime = machine.switchTime.map { clockStart + $0 }
       state.checkFailureStart = machine.checkFailureStart.map { clockStart + $0 }
       state.retry.observe(isRequested: machine.isRetryRequested, hasFinishedRound: hasFinishedRound)
-      let hasPulled = machine.action == .finish(.pulled)
-      let hasResult = hasPulled || machine.action == .awaitTurn
+      let hasPulled = machine.phase == .finished(.pulled)
+      let hasResult = hasPulled || machine.phase == .awaitingTurn
       if hasResult || state.described.commandFailure != nil { state.described.isStarting = false }
       if hasPulled || state.described.failure != nil { hasOutcome.store(true, ordering: .relaxed) }
     }

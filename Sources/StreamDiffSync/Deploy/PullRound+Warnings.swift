@@ -31,7 +31,7 @@ extension PullRound {
   private func surveySpace() async {
     let low = await trees.survey.lowSpace()
     if let low, low != machine.warnings.lowSpace { driver.observer.warn(low.text(on: "this machine")) }
-    driver.update { $0.warnings.lowSpace = low }
+    driver.note(.warning(.lowSpace(low)))
   }
 
   /// Creates the directories that the version has at shared paths, and reports the files there. A failure is only a warning.
@@ -51,9 +51,8 @@ extension PullRound {
         driver.observer.warn("warning: cannot create a directory of the version in a shared path: \(failure)")
       }
       let before = machine.warnings.hiddenFiles
-      driver.update {
-        $0.warnings.noteHidden(hidden.files, fingerprint: hidden.fingerprint, in: reader.content?.root)
-      }
+      driver.note(
+        .warning(.hidden(hidden.files, fingerprint: hidden.fingerprint, root: reader.content?.root)))
       if let warning = machine.warnings.hiddenFiles, warning != before {
         driver.observer.warn(warning.text(on: "this machine"))
       }
@@ -71,6 +70,6 @@ extension PullRound {
     for warning in found where !known.contains(warning) {
       driver.observer.warn(warning.text(on: "this machine"))
     }
-    driver.update { $0.warnings.found = found }
+    driver.note(.warning(.survey(found)))
   }
 }

@@ -92,7 +92,7 @@ extension PullRound {
       }
       return try await driver.source.newestContent().map { !$0.hasSameRoot(as: content) } ?? false
     }
-    if isOvertaken == true { driver.update { $0.target.overtake() } }
+    if isOvertaken == true { driver.note(.overtaken) }
     return isOvertaken != nil
   }
 

@@ -30,19 +30,19 @@ struct PullRound: Sendable {
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
 
-  init(_ driver: DeploymentDriver, _ options: PullOptions) async throws {
-    var (options, deploying) = (options, driver.deploying)
+  init(_ driver: DeploymentDriver, _ run: PullRun) async throws {
+    var (run, deploying) = (run, driver.deploying)
     deploying.shared += await FileThreads.run { SharedLinks.remembered(at: driver.site.path) }
-    options.deployment = deploying
-    var trees = try TreeSwitcher(driver.job.destination, options, deploying, driver.observer)
-    trees.onDeletion = { files in driver.update { $0.warnings.noteDeletion(of: files) } }
+    run.options.layout = deploying
+    var trees = try TreeSwitcher(driver.job.destination, run.options, deploying, driver.observer)
+    trees.onDeletion = { driver.note(.warning(.deleted($0))) }
     self.driver = driver
     self.trees = trees
-    source = SourceRound(driver.job, options)
+    source = SourceRound(driver.job, run)
   }
 
   var machine: DeploymentMachine { driver.machine }
-  var options: PullOptions { source.options }
+  var options: PullOptions { source.run.options }
   var reader: VersionReader? { source.reader }
 
   mutating func endTransfer() { source.endTransfer(&pulled) }
@@ -52,7 +52,7 @@ struct PullRound: Sendable {
     guard result.isComplete, !result.isDryRun, var tree = currentTree else { return result }
     tree.activationFailure = machine.activation.execFailure?.reason
     tree.isRolledBack = machine.activation.execFailure?.hasGoneBack == true
-    result.deployed = tree
+    result.layoutResult = tree
     return result
   }
 
@@ -85,15 +85,14 @@ struct PullRound: Sendable {
     await surveyAtStart()
     let memory = driver.source.groupMemory
     memory?.adopt(machine.source.succession)
-    defer { if let known = memory?.record() { driver.update { $0.source.succession = known } } }
+    defer { if let known = memory?.record() { driver.note(.succession(known)) } }
     var position = try await source.resolve(machine.query)
     if let reader {
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
       driver.noteChannel()
-      driver.update { machine in
-        machine.target.isRenumbered = reader.isRenumbered
-        machine.target.tagState = reader.tagState
-        if reader.isCandidate { machine.offeredCandidate() }
+      driver.update {
+        $0.offeredTarget(
+          tagState: reader.tagState, isRenumbered: reader.isRenumbered, isCandidate: reader.isCandidate)
       }
       if machine.rules.wantsSubstitute { try await substitute(reader) }
     }
@@ -165,7 +164,7 @@ struct PullRound: Sendable {
       await self.trees.resumeSwitch(in: deployment)
     }
     if case .build = action, let root, let version = await self.trees.keptVersion(of: root, in: deployment) {
-      driver.update { $0.target.keptVersion = version }
+      driver.note(.keptTree(version))
     }
     let isRenumbered = machine.target.isRenumbered
     source.reader?.isRenumbered = isRenumbered
@@ -174,7 +173,7 @@ struct PullRound: Sendable {
     case (.build(let forbidsLoss), _):
       try await checkPatterns()
       if forbidsLoss {
-        source.options.deletionTally = DeletionTally(
+        source.run.deletionTally = DeletionTally(
           stops: true, forbidsLoss: true, warn: driver.observer.warn)
       }
       return try await build(trees, in: deployment)
@@ -211,7 +210,7 @@ struct PullRound: Sendable {
     case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
     case (.exec, _): return try await activate(trees, in: deployment)
     case (.goBack(let way), _):
-      let back = try await Rollback(driver, options, trees, in: deployment)
+      let back = try await Rollback(driver, source.run, trees, in: deployment)
         .take(way)
       if case .switched = back.event {
         seal = back.seal
@@ -219,7 +218,7 @@ struct PullRound: Sendable {
       }
       return back.event
     case (.fallBack, _):
-      let back = try await Rollback(driver, options, trees, in: deployment).fallBack { [self] in
+      let back = try await Rollback(driver, source.run, trees, in: deployment).fallBack { [self] in
         try await check($0, at: deployment.nextPath)
       }
       if case .fellBack = back.event {
@@ -354,7 +353,7 @@ struct PullRound: Sendable {
   private func check(_ seal: TreeSeal, at place: String) async throws -> Event {
     let tree = DeployedTree(
       path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
-    let end = try await run(options.deployment?.check, named: "--check", on: tree)
+    let end = try await run(driver.deploying.check, named: "--check", on: tree)
     // A machine that is being stopped must not report a failure, which would fail the release.
     if case .commandFailed = end, machine.settings.follows, machine.settings.isUnattended {
       try await Task.sleep(for: Self.shutdownNotice)
@@ -379,7 +378,7 @@ struct PullRound: Sendable {
     let round = self
     async let survey: Void = round.surveyAfterSwitch()
     let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
-    let end = try await run(driver.serviceStart(options.deployment), named: flags, on: tree)
+    let end = try await run(driver.serviceStart, named: flags, on: tree)
     if case .done = end, !machine.live.isOnTrial {
       try await FileThreads.run { try deployment.noteActivation(of: name) }
     }
@@ -401,7 +400,7 @@ struct PullRound: Sendable {
       { @Sendable in try await self.waitForNewer(following) }
     }
     return try await DeploymentCommand(
-      name: name, grace: options.deployment?.grace, waitForNewer: waitForNewer,
+      name: name, grace: driver.deploying.grace, waitForNewer: waitForNewer,
       isPointless: { [driver] in driver.awaitsHealthInVain }, observer: driver.observer
     )
     .run { try await command?(tree) }

@@ -2,12 +2,12 @@
 package struct PullSpace: Sendable {
   /// `nil` for a stream or a database.
   private let path: String?
-  private let isAtomic: Bool
+  private let layout: (any PullLayout)?
   private let isDryRun: Bool
 
   init(of destination: TransferLocation, _ options: PullOptions) {
     path = if case .path(let path) = destination { path } else { nil }
-    isAtomic = options.deployment != nil
+    layout = options.layout
     isDryRun = options.isDryRun
   }
 
@@ -17,8 +17,8 @@ package struct PullSpace: Sendable {
   package func openDownloads(cacheDirectory: String?) -> SavedDownloads {
     guard let path, !isDryRun else { return SavedDownloads(for: "", in: [], or: spool) }
     var directories: [String] = []
-    if isAtomic { directories.append(Deployment.statePath(in: path)) }
-    if let cacheDirectory, isAtomic || PrivateDirectory.create(cacheDirectory) {
+    if let layout { directories.append(layout.stateDirectory(in: path)) }
+    if let cacheDirectory, layout != nil || PrivateDirectory.create(cacheDirectory) {
       directories.append(cacheDirectory)
     }
     // DEST may not exist yet, so its links are not resolved.

@@ -10,13 +10,13 @@ struct Rollback {
   private static let sourceTimeout: Duration = .seconds(10)
 
   private let driver: DeploymentDriver
-  private let options: PullOptions
+  private let run: PullRun
   private var trees: TreeSwitcher
   private let deployment: Deployment
 
-  init(_ driver: DeploymentDriver, _ options: PullOptions, _ trees: TreeSwitcher, in deployment: Deployment) {
+  init(_ driver: DeploymentDriver, _ run: PullRun, _ trees: TreeSwitcher, in deployment: Deployment) {
     self.driver = driver
-    self.options = options
+    self.run = run
     self.trees = trees
     self.trees.goesBack = true
     self.trees.arrival = .known
@@ -108,7 +108,7 @@ struct Rollback {
     }
   }
 
-  private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> Outcome {
+  private func fetch(_ offer: SourceOffer, named name: TreeName) async throws -> Outcome {
     let seal = try await pull(offer, repairing: name)
     warn("switching back to \(offer.content.name), \(merit)")
     return try await switchToNext(seal)
@@ -116,7 +116,7 @@ struct Rollback {
 
   /// Makes the next tree.
   /// - Parameter name: the tree that had this content, if there was one.
-  private func pull(_ offer: DeploymentMachine.Offer, repairing name: TreeName?) async throws -> TreeSeal {
+  private func pull(_ offer: SourceOffer, repairing name: TreeName?) async throws -> TreeSeal {
     let source = driver.source
     guard
       let answer = try await withDeadline(
@@ -128,9 +128,9 @@ struct Rollback {
     let pulled: PullResult
     do {
       pulled = try await reader.read { handshake in
-        var options = options
-        options.handshake = handshake
-        return try await TreeBuilder.reading(reader, into: trees, options, driver.observer) {
+        var run = run
+        run.handshake = handshake
+        return try await TreeBuilder.reading(reader, into: trees, run, driver.observer) {
           try await $0.repair(name, in: deployment)
         }
       }

@@ -99,7 +99,12 @@ package final class ServerSource: VersionSource {
     if tag != nil { try await client.open() }
     var position: SourcePosition?
     if query.policy == .hold {
-      position = try await locateFollowedGroup(for: query).position
+      let found = try await locateFollowedGroup(for: query)
+      position = found.position
+      if let log = found.log, let version = tagged(in: log) {
+        let followed = VersionPin.Followed(kind: log.kind, history: found.history, wasArchive: wasArchive)
+        return (reader(of: version, followed: followed).noting(log.moves, to: .init(version)), position)
+      }
     } else if following != nil, query.expected != nil {
       position = try await locate(continuing: query.expected).position
     } else if tag != nil, query.needsPosition, query.isDeployment {

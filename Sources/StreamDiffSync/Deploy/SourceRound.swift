@@ -1,53 +1,10 @@
 import StreamDiffCore
 import StreamDiffTransport
 
-/// What all rounds of a pull share.
-struct PullJob: Sendable {
-  var source: any VersionSource
-  let destination: TransferLocation
-  let options: PullOptions
-  let observer: any TransferObserver
-  let reporter: PullReporter?
-  /// Its error fails the round.
-  let beforeRound: @Sendable () async throws -> Void
-  /// The times of the machine count from here.
-  let start: ContinuousClock.Instant = .now
-
-  var mode: PullMode { source.following == nil ? .single : .following }
-}
-
-/// How a round has ended.
-struct RoundEnd: Sendable {
-  let source: SourceRound
-  let action: DeploymentAction
-  /// `nil` if the round had no target.
-  let result: Result<PullResult?, any Error>
-  var needsAnotherRound: Bool = false
-}
-
-/// Runs the rounds of one kind of pull. `PullDriver` decides when.
-protocol RoundDriver: Sendable {
-  /// - Throws: only if the task is cancelled, or the options are invalid.
-  func runRound(_ options: PullOptions) async throws -> RoundEnd
-
-  /// Makes the next round try content that has failed.
-  func retry()
-
-  /// Whether another pull has released a hold, and thereby accepted the deletions so far.
-  func hasLostHold() async -> Bool
-
-  /// Runs a follower's `rounds`, and what it does before, beside and after them.
-  func follow(_ following: Following, _ rounds: @escaping @Sendable () async throws -> Void) async throws
-
-  /// Looks after the destination between two rounds, and returns if that gives a reason for another one.
-  /// - Parameter isIncomplete: whether the last round has to be repeated.
-  func idle(isIncomplete: Bool) async throws
-}
-
 /// One round's reading of its source.
 struct SourceRound: Sendable {
   let job: PullJob
-  var options: PullOptions
+  var run: PullRun
   /// The source's news before the round resolved its target.
   private(set) var changes: Int = 0
   /// What the source followed when the round resolved its target.
@@ -55,9 +12,9 @@ struct SourceRound: Sendable {
   var reader: VersionReader?
   private var start: TransferStart?
 
-  init(_ job: PullJob, _ options: PullOptions) {
+  init(_ job: PullJob, _ run: PullRun) {
     self.job = job
-    self.options = options
+    self.run = run
   }
 
   mutating func resolve(_ query: SourceQuery) async throws -> SourcePosition? {
@@ -76,11 +33,11 @@ struct SourceRound: Sendable {
     guard let reader else { return }
     start = TransferStart(reader.client)
     if let server = reader.server {
-      let pushes = PushWaiter(server, reader.keyspace, limit: options.wait, warn: job.observer.warn)
+      let pushes = PushWaiter(server, reader.keyspace, limit: run.options.wait, warn: job.observer.warn)
       self.reader?.pushes = pushes
     }
-    options = try await options.inputKeeper.protect(
-      in: job.destination, options, pulling: reader.keyspace, from: reader.client, job.observer)
+    run = try await job.inputKeeper.protect(
+      in: job.destination, run, pulling: reader.keyspace, from: reader.client, job.observer)
   }
 
   /// Adds the transfer's time and traffic to its result, once.
@@ -90,16 +47,16 @@ struct SourceRound: Sendable {
     result = ended
   }
 
-  /// Runs `body` with options whose sessions pass what they find to `onOffer`, before any content travels.
+  /// Runs `body` with a run whose sessions pass what they find to `onOffer`, before any content travels.
   func read<Value>(
     onOffer: @escaping @Sendable (SourceOffer, PushState) async throws -> Void,
-    _ body: (VersionReader, PullOptions) async throws -> Value
+    _ body: (VersionReader, PullRun) async throws -> Value
   ) async throws -> Value {
     guard let reader else { preconditionFailure("a round reads before it has resolved") }
-    let selects = !(options.paths + options.exclude).isEmpty
+    let selects = !(run.options.paths + run.options.exclude).isEmpty
     return try await reader.read { handshake in
-      var options = options
-      options.handshake = handshake.followed { hello, _ in
+      var run = run
+      run.handshake = handshake.followed { hello, _ in
         let content =
           reader.content ?? .init(version: hello.servedVersion ?? 0, root: hello.versionRoot ?? hello.root)
         // Without versions, the server does not say whether the pull leaves anything out.
@@ -107,7 +64,7 @@ struct SourceRound: Sendable {
         try await onOffer(SourceOffer(content, isPartial: isPartial, bytes: hello.bytes), hello.pushState)
         return .accept
       }
-      return try await body(reader, options)
+      return try await body(reader, run)
     }
   }
 

@@ -31,7 +31,7 @@ extension TreeBuilder {
       return .held("\(PathText.display(path)) is full, and \(ClientFailure(error).detail)")
     }
     let allowed = budget.deletions(among: stored.files, missing: missing, lifts)
-    let reason = "the disk is full, and \(HoldLifts.fileName) allows it"
+    let reason = "the disk is full, and \(ExcludeFile.holdsFile) allows it"
     if await trees.delete(allowed, of: stored, in: deployment, because: reason) { return .freed }
     guard let hold = FileHold(lacking: missing, beside: stored.files, lifts) else { return .nothingFreed }
     return .held(trees.held(by: hold).detail)
@@ -51,7 +51,7 @@ extension TreeBuilder {
       let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: base)))
       tree.forEachFile(skipping: { shipped.staysBehind($0, in: tree) }) { file, status in
         let isReused = !changed.contains(file) && !local.contains(file)
-        estimate.addLink(in: DirectoryKey.parents(of: file), reusing: isReused ? Int(status.st_size) : 0)
+        estimate.addLink(in: BytePath(file).parents, reusing: isReused ? Int(status.st_size) : 0)
       }
       return estimate.space
     }

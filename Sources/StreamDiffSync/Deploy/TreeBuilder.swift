@@ -1,7 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// Builds the next tree of an atomic pull: it pulls into a hard-linked copy of the current tree, or of a kept one.
+/// Builds the next tree of a deployment: it pulls into a hard-linked copy of the current tree, or of a kept one.
 ///
 /// The application does not see the next tree, so new files get their final names at once there. An interrupted pull
 /// continues that tree, unless it was applying a patch. A half-patched tree is no version and would need a comparison,
@@ -29,26 +29,27 @@ struct TreeBuilder {
   let keyspace: KeyspaceName
   /// `nil` if only a session can tell, or if the number is from another history than that of the current tree.
   private let version: UInt64?
-  private var options: PullOptions
+  private var run: PullRun
   private let observer: any TransferObserver
+  private var options: PullOptions { run.options }
   var path: String { trees.path }
   var local: LocalPaths { trees.local }
 
   /// Runs `body` with a builder whose sessions refuse content that is not the result of a finished push.
   static func reading<Value>(
-    _ reader: VersionReader, into trees: TreeSwitcher, _ options: PullOptions,
+    _ reader: VersionReader, into trees: TreeSwitcher, _ run: PullRun,
     _ observer: any TransferObserver,
     _ body: (TreeBuilder) async throws -> Value
   ) async throws -> Value {
-    var options = options
-    options.exclude = trees.local.patterns
+    var run = run
+    run.options.exclude = trees.local.patterns
     // A server that cannot tell whether a push is unfinished is refused too.
-    let outcome = try await options.handshake.refusing(where: { $0.pushState != .finished }) {
-      options.handshake = $0
+    let outcome = try await run.handshake.refusing(where: { $0.pushState != .finished }) {
+      run.handshake = $0
       return try await body(
         TreeBuilder(
           trees: trees, client: reader.client, keyspace: reader.keyspace,
-          version: reader.isRenumbered ? nil : reader.content?.version, options: options, observer: observer
+          version: reader.isRenumbered ? nil : reader.content?.version, run: run, observer: observer
         ))
     }
     switch outcome {
@@ -56,7 +57,7 @@ struct TreeBuilder {
     case .failure(let refusal) where refusal.hello.pushState == .unknown:
       throw ClientFailure(
         .refused,
-        "the server cannot tell yet whether a push is unfinished, which --atomic relies on: "
+        "the server cannot tell yet whether a push is unfinished, which `deploy` relies on: "
           + "try again when its group has a leader"
       ).caused(by: .unknownPushState)
     case .failure:
@@ -72,7 +73,7 @@ struct TreeBuilder {
     try await checkKeyspace()
     if let known = await rootAfterCurrentTree() { return known }
     return try await observer.show(.unmeasured(.comparing)) {
-      try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
+      try await client.root(of: keyspace, without: try options.exclusions(), run.handshake)
     }
   }
 
@@ -162,8 +163,8 @@ struct TreeBuilder {
     try await trees.linkNext(in: deployment, base: kept.map { ($0, copies) })
     // The pull deletes only second names, and this machine or its fleet has run the content before.
     var builder = self
-    builder.options.deletions = .allowed
-    builder.options.onChange = nil
+    builder.run.options.deletions = .allowed
+    builder.run.options.onChange = nil
     return try await builder.pullNext(in: deployment)
   }
 
@@ -197,7 +198,7 @@ struct TreeBuilder {
 
   func preview() async throws -> PullResult {
     try await checkKeyspace()
-    if let claim = options.claim, Deployment.exists(at: path) {
+    if let claim = run.claim, Deployment.exists(at: path) {
       try await FileThreads.run { () throws in
         try claim.require(TreeLocation(directory: path).pinned(), isDryRun: true, opener: nil)
       }
@@ -233,7 +234,7 @@ struct TreeBuilder {
     var content = DeployedContent(
       path: path, tree: current, local: local, keyspace: keyspace, client: client,
       screen: trees.screen(of: current))
-    content.trustsPublisher = !options.stopsOnMassDeletion && options.deletionTally?.stops != true
+    content.trustsPublisher = !options.stopsOnMassDeletion && run.deletionTally?.stops != true
     return content
   }
 
@@ -311,7 +312,7 @@ struct TreeBuilder {
     guard (try? Clearance(judging: plan)) != nil else {
       return (try? await current.trust(plan)) != nil
     }
-    try options.deletionTally?.count(from: plan.heldFiles ?? 0, to: kept.files, noun: "files")
+    try run.deletionTally?.count(from: plan.heldFiles ?? 0, to: kept.files, noun: "files")
     return true
   }
 
@@ -399,17 +400,14 @@ struct TreeBuilder {
     to tree: String, isDryRun: Bool, replacing deployed: DeployedContent? = nil,
     through screen: ScanCache.Screen?, _ nextScan: NextTreeScan? = nil
   ) async throws -> PullResult {
-    var options = options
-    options.isDryRun = isDryRun
-    options.deployed = deployed
-    // The claim is for DEST, and each tree has a lock of its own.
-    options.claim = nil
-    options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
-    options.cache.readsEverything = self.options.cache.readsEverything
-    options.cache.next = nextScan
-    options.cache.screen = screen
-    return try await PullTransfer(keyspace: keyspace, dest: .path(tree), options: options, observer: observer)
-      .run(client)
+    var run = run
+    run.options.isDryRun = isDryRun
+    var cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
+    cache.readsEverything = options.cache.readsEverything
+    cache.next = nextScan
+    cache.screen = screen
+    let destination = PullDestination(tree: tree, cache: cache, replacing: deployed)
+    return try await PullTransfer(of: keyspace, into: destination, run, observer).run(client)
   }
 }
 

@@ -31,18 +31,18 @@ struct TreeSwitcher: Sendable {
   let observer: any TransferObserver
 
   /// Blocks.
-  /// - Throws: `.refused` for choices that an atomic pull cannot follow.
+  /// - Throws: `.refused` for choices that a deployment cannot follow.
   init(
     _ dest: TransferLocation, _ options: PullOptions, _ deploying: DeploymentOptions,
     _ observer: any TransferObserver
   ) throws(ClientFailure) {
     guard case .path(let path) = dest, options.format == .automatic || options.format == .archive else {
       throw ClientFailure(
-        .refused, "--atomic deploys a directory; a pull replaces a file in one step without it")
+        .refused, "only a directory can be deployed; a pull replaces a file in one step")
     }
-    try Self.checkOutsideTrees(path, advice: observer.advice)
+    try DeploymentLayout.checkOutsideTrees(path)
     guard options.deletions != .none else {
-      throw ClientFailure(.refused, "--no-delete would mix versions: omit it, or --atomic")
+      throw ClientFailure(.refused, "a deployment that deletes nothing would mix versions")
     }
     guard deploying.keptTrees >= 1 else {
       throw ClientFailure(.refused, "--keep \(deploying.keptTrees): choose at least 1, for the current tree")
@@ -58,32 +58,6 @@ struct TreeSwitcher: Sendable {
     readsEverything = options.cache.readsEverything
     (self.path, keptTrees, isGuarded, self.observer) = (
       path, deploying.keptTrees, options.deletions == .guarded, observer
-    )
-  }
-
-  /// An ordinary pull would take the deployed files for renamed ones, and move them away under running programs.
-  static func checkOrdinaryPull(to dest: TransferLocation, _ options: PullOptions) throws(ClientFailure) {
-    guard case .path(let path) = dest else { return }
-    if !options.isDryRun { try checkOutsideTrees(path, advice: \.description) }
-    guard !Deployment.hasSharedData(at: path) else {
-      throw ClientFailure(
-        .refused,
-        "\(path) holds the shared data of a deployment: use `deploy`, add --atomic, or choose another DEST")
-    }
-    guard options.deletions != .allowed || !options.deletesOtherFiles, Deployment.exists(at: path) else {
-      return
-    }
-    throw ClientFailure(
-      .refused,
-      "\(path) holds a deployment: use `deploy`, add --atomic, or choose another DEST"
-    )
-  }
-
-  private static func checkOutsideTrees(_ path: String, advice: (Remedy) -> String) throws(ClientFailure) {
-    guard let owner = Deployment.owner(of: path) else { return }
-    throw ClientFailure(
-      .refused,
-      "\(path) leads into the trees or the shared data of `pull --atomic`, which must not change: \(advice(.useDeployment(owner)))"
     )
   }
 

@@ -108,10 +108,10 @@ package struct Following: Sendable {
     self.warn = warn
   }
 
-  package var isUnattended: Bool { options.deployment?.isUnattended == true }
+  package var isUnattended: Bool { options.layout?.isUnattended == true }
 
   /// Whether the follower of a tag waits for its turn in a rollout in batches. The leader must get its reports.
-  var takesTurns: Bool { reports && options.deployment != nil && !options.isDryRun }
+  var takesTurns: Bool { reports && options.layout != nil && !options.isDryRun }
 
   /// - Returns: whether the follower needs a round.
   func observe(_ target: TagTarget, rollout: BatchRollout?, at index: LogIndex) -> Bool {

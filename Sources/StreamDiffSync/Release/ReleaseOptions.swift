@@ -124,8 +124,8 @@ public struct ReleaseSource: Sendable {
       let ignored = try PatternFile.ignored(in: path, notify: notify) ?? []
       options.keptBack = IgnoreExceptions.remembered(of: ignored + exclude)
       // The machines must get the publisher's answer to a hold, even after a pattern such as `.*`.
-      let hasLifts = PathText.exists("\(path)/\(HoldLifts.fileName)")
-      let lifts = hasLifts ? ["\(Exclusions.exceptionMark)/\(HoldLifts.fileName)"] : []
+      let hasLifts = PathText.exists("\(path)/\(ExcludeFile.holdsFile)")
+      let lifts = hasLifts ? ["\(Exclusions.exceptionMark)/\(ExcludeFile.holdsFile)"] : []
       // No exception overrides a later pattern.
       options.exclude = ignored + exclude + lifts + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }

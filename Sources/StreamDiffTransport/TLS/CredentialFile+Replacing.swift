@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffCore
 
 extension CredentialFile {
   /// The mode and the owners that a file gets, whatever the umask is.
@@ -39,7 +40,7 @@ extension CredentialFile {
     defer { unlink(temporary) }
     try access.apply(to: temporary)
     guard rename(temporary, target) == 0 else { throw failure("replace", path) }
-    let directory = open(target.lastIndex(of: "/").map { String(target[...$0]) } ?? ".", O_RDONLY | O_CLOEXEC)
+    let directory = open(BytePath(target).parentText ?? ".", O_RDONLY | O_CLOEXEC)
     guard directory >= 0 else { throw failure("sync", path) }
     defer { close(directory) }
     guard fsync(directory) == 0 else { throw failure("sync", path) }

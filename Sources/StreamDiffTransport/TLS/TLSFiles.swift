@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// The PEM files with which a client or a server uses TLS. They are read again whenever they change.
 public struct TLSFiles: Hashable, Sendable {
   public enum Mode: String, Sendable {
@@ -39,5 +41,5 @@ public struct TLSFiles: Hashable, Sendable {
     return token.isFile ? [token.place] : []
   }
 
-  var rolesPath: String { roles ?? (ca.lastIndex(of: "/").map { String(ca[...$0]) } ?? "") + Self.rolesName }
+  var rolesPath: String { roles ?? (BytePath(ca).parentText ?? "") + Self.rolesName }
 }

@@ -16,7 +16,7 @@ struct ChannelWriterOptions: ParsableArguments {
   }
 }
 
-/// `--repo` and its keys for `deploy` and `status`.
+/// `--repo` and its keys for `status`.
 struct ChannelReaderOptions: ParsableArguments {
   @Option(help: ChannelRepository.addressHelp) var repo: String?
   @Option(
@@ -60,6 +60,7 @@ struct ChannelRepository: Sendable {
   }
 
   func url(of name: KeyspaceName) throws(ValidationError) -> String {
+    if settings.isExact { return url }
     guard ![".", ".."].contains(name.description) else {
       throw ValidationError("'\(name)' cannot name a repository: choose another NAME")
     }
@@ -131,7 +132,7 @@ struct ChannelRepository: Sendable {
 
   func checkForReading(_ name: KeyspaceName, on channel: VersionTag?) throws(ValidationError) {
     _ = try url(of: name)
-    guard settings.trust != nil || settings.signKey != nil else {
+    guard settings.trust != nil || settings.signKey != nil || settings.isExact else {
       throw ValidationError("--repo needs --trust with the publisher's public key, such as sign.key.pub")
     }
     guard settings.headerFile == nil || base.isWeb else {
@@ -150,12 +151,14 @@ struct ChannelRepository: Sendable {
   }
 
   /// - Parameter interval: the time between polls; `nil` for a single pull.
-  func pull(of target: ChannelReference, pollingEvery interval: Duration?) throws -> RepositoryPull {
+  func pull(of name: KeyspaceName, at version: RepositoryHead.Selector?, pollingEvery interval: Duration?)
+    throws -> RepositoryPull
+  {
     var local = LocalState.standard
     // DEST remembers the head. It may be the only writable directory, and --accept-loss can reset it.
     local.stateDirectory = nil
     let caching = interval.map { HeadCaching(pollingEvery: $0, isUnattended: true) } ?? HeadCaching()
-    return RepositoryPull(of: target, in: try openToRead(target.keyspace, caching: caching, local: local))
+    return RepositoryPull(of: name, at: version, in: try openToRead(name, caching: caching, local: local))
   }
 
   private func open(_ name: KeyspaceName, signKey: String?, caching: HeadCaching, local: LocalState) throws

@@ -17,6 +17,8 @@ struct ExcludeOptions: ParsableArguments {
 
   var isGiven: Bool { !exclude.isEmpty || !excludeFrom.isEmpty }
 
+  var inputs: [PullInput] { excludeFrom.compactMap { PullInput("--exclude-from", $0) } }
+
   /// Reads the files. Call it only once, because a file may be a pipe.
   func patterns() throws(ValidationError) -> [String] {
     for pattern in exclude {

@@ -1,12 +1,12 @@
 import ArgumentParser
 import StreamDiffService
 
-/// The flag that `mirror`, `pull` and `push` share for deletions that add up across the rounds of `--follow`.
+/// The flag that `deploy`, `mirror`, `pull` and `push` share for deletions that add up across the rounds of `--follow`.
 struct MassDeletionOptions: ParsableArguments {
   @Flag(
     help: """
       With --follow, exit with 5 before the deletions of the last hour exceed half of the copy. \
-      The default is a warning. With this flag, `pull --atomic` applies the deletion guard to reverts too.
+      The default is a warning. With this flag, `deploy` applies the deletion guard to reverts too.
       """)
   var stopOnMassDeletion = false
 

@@ -34,7 +34,7 @@ enum RawArguments {
       case let push as Push: return [push.source.text] + push.flags.exclusions.excludeFrom
       case let pull as Pull: return [pull.dest.text] + pull.flags.paths + pull.flags.exclusions.excludeFrom
       case let publish as Publish: return [publish.source] + publish.exclusions.excludeFrom
-      case let deploy as Deploy: return [deploy.dest]
+      case let deploy as Deploy: return [deploy.dest] + deploy.paths + deploy.exclusions.excludeFrom
       case let verify as Verify:
         return [verify.path?.text].compactMap(\.self) + verify.paths + verify.exclusions.excludeFrom
       default: return []

@@ -93,7 +93,8 @@ extension Publish: ShortHelpCommand {
 extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--name",
+    "--service", "--remove", "--once", "--dry-run", "--check", "--exec", "--health", "--shared",
+    "--disposable", "--name",
     "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
@@ -117,7 +118,7 @@ extension RollbackCommand: ShortHelpCommand {
 
 extension Push: ShortHelpCommand {
   static let commonOptions = [
-    "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--tag", "--move", "--exclude",
+    "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--tag", "--exclude",
     "--no-delete", "--delete-anyway", "--file", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca",
     "--repo",
     "--base", "--json",
@@ -126,8 +127,7 @@ extension Push: ShortHelpCommand {
 
 extension Pull: ShortHelpCommand {
   static let commonOptions = [
-    "--keyspace", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--check", "--exec",
-    "--unattended",
+    "--keyspace", "--at", "--dry-run", "--verbose", "--follow",
     "--exclude", "--delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca", "--repo",
     "--json",
   ]

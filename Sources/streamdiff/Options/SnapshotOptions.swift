@@ -115,10 +115,8 @@ struct SnapshotReadOptions: ParsableArguments {
 
   /// Adds the channel of a NAME.
   func completed(by name: ChannelSelection?) -> SnapshotReadOptions {
-    var options = SnapshotReadOptions()
-    options.at = at
-    if let channel = name?.channel { options.at = at.map { "\($0):\(channel)" } ?? "\(channel)" }
-    return options
+    guard let channel = name?.channel else { return self }
+    return SnapshotReadOptions(at: at.map { "\($0):\(channel)" } ?? "\(channel)")
   }
 
   /// Runs `body` with a client that reads the chosen version or snapshot, and closes it.
@@ -158,5 +156,12 @@ struct SnapshotReadOptions: ParsableArguments {
       guard log?.versions.contains(where: { $0.number == index }) == true else { throw failure }
       throw ClientFailure(.failed, "\(failure.detail); for version \(index), write --at v\(index)")
     }
+  }
+}
+
+extension SnapshotReadOptions {
+  init(at: String?) {
+    self.init()
+    self.at = at
   }
 }

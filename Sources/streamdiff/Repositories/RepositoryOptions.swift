@@ -197,27 +197,3 @@ struct PushRepositoryOptions: ParsableArguments {
     return try repo.map { try keys.openToWrite($0, caching: caching) }
   }
 }
-
-/// `pull --repo`.
-struct PullRepositoryOptions: ParsableArguments {
-  @Option(help: ArgumentHelp("Pull from this repository instead of a server.", valueName: "url"))
-  var repo: String?
-  @Option(help: BackupRead.help, completion: .file()) var backup: String?
-  @OptionGroup var keys: RepositoryReadKeys
-  @OptionGroup var web: WebServerOptions
-
-  func validate() throws {
-    guard backup == nil else {
-      if repo != nil { throw ValidationError("give either --repo or --backup") }
-      return
-    }
-    guard repo != nil || web.headerFile == nil && keys.acceptDisk == nil else {
-      throw ValidationError("--header-file and --accept-disk need --repo")
-    }
-    guard repo != nil || !keys.areGiven else {
-      throw ValidationError("--trust and --encrypt-key need --repo")
-    }
-  }
-
-  func open() throws -> Repository? { try repo.map { try keys.open($0, headerFile: web.headerFile) } }
-}

@@ -3,16 +3,8 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
-/// The flag of `pull` for `streamdiff rollout`.
-struct ReportFlags: ParsableArguments {
-  @Option(
-    help: ArgumentHelp(
-      "With --follow or --atomic, this machine's name for `rollout status` and --spread. Default: the host's name.",
-      valueName: "name"))
-  var name: String?
-
-  func validate() throws { try Self.check(name: name) }
-
+/// Checks the flags that shape a machine's reports for `streamdiff rollout`.
+enum ReportFlags {
   static func check(interval: TimeSpan?) throws {
     let range = RolloutLimits.intervals
     guard let interval, !range.contains(interval.duration) else { return }
@@ -26,20 +18,6 @@ struct ReportFlags: ParsableArguments {
       !name.allSatisfy(\.isWhitespace)
     else {
       throw ValidationError("--name: a name has 1 to \(RolloutLimits.nameBytes) bytes of printable text")
-    }
-  }
-}
-
-extension Pull {
-  func validateReports() throws {
-    guard reports.name != nil else { return }
-    guard repository.repo == nil || deployment.spread != nil else {
-      throw ValidationError(
-        "--name has no effect with --repo: readers of a repository do not report, so `rollout status` does not list them"
-      )
-    }
-    guard flags.follow || deployment.atomic else {
-      throw ValidationError("--name needs --follow or --atomic: other pulls do not report")
     }
   }
 }
@@ -80,11 +58,11 @@ extension PullRunner {
     _ body: (StreamDiffClient, PullReporter?) async throws -> Value
   ) async throws -> Value {
     try await client.closing { client in
-      guard follows || isAtomic, !options.isDryRun else { return try await body(client, nil) }
+      guard follows || deployment != nil, !options.isDryRun else { return try await body(client, nil) }
       let reporter = PullReporter(
         name: name, of: keyspace, channel: tag, to: location, follows: follows
       ) { Output.complain($0) }
-      if isAtomic, client.tls?.files.token != nil { await reporter.identifyMachine(by: location) }
+      if deployment != nil, client.tls?.files.token != nil { await reporter.identifyMachine(by: location) }
       let watcher = Task { try await Self.watch(client.tls) }
       defer { watcher.cancel() }
       async let check: Void? = try? checkRights(of: client)

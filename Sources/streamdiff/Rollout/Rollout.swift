@@ -13,7 +13,7 @@ struct Rollout: AsyncParsableCommand {
         streamdiff rollout retry --in site
         streamdiff rollout forget web-7 --in site
 
-      Each `deploy`, `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
+      Each `deploy` and `pull --follow` reports to its server. Readers of a repository do not report.
 
       \(Exit.table)
       """,

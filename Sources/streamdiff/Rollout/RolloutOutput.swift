@@ -10,7 +10,7 @@ extension RolloutStatus {
     let warnings: [String] = warnings.map { "warning: \(printable($0.utf8))" }
     guard counts.total > 0 else {
       return [
-        "no machine has reported for \(keyspace)\(channelPhrase(channel)): `pull --follow` and `pull --atomic` report, "
+        "no machine has reported for \(keyspace)\(channelPhrase(channel)): `deploy` and `pull --follow` report, "
           + "but readers of a repository do not"
       ] + warnings
     }

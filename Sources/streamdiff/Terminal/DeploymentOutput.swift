@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffService
 
-/// What `pull --atomic` adds to the output of a pull.
+/// What `deploy` adds to the output of a pull.
 enum DeploymentOutput {
   static func members(_ tree: DeployedTree?) -> [(String, JSON)] {
     guard let tree else { return [("switched", .bool(false))] }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffService
 import StreamDiffTransport
 
@@ -59,15 +60,19 @@ struct FollowerInstaller {
   /// The repository that the installed service reads; `nil` if it has none.
   var savedRepository: RepositorySettings? {
     guard let unit = installed.unit, let command = try? ServiceCommand(of: unit),
-      let address = command.value(of: "--repo")
+      let address = command.value(of: "--repo") ?? command.value(of: "--from")
     else { return nil }
     return RepositorySettings(
       address: address, trust: command.value(of: "--trust"), encryptKey: command.value(of: "--encrypt-key"),
-      headerFile: command.value(of: "--header-file"))
+      headerFile: command.value(of: "--header-file"), isExact: command.value(of: "--from") != nil)
   }
 
   /// - Parameter options: the flags of the follower, without those of its connection.
-  func install(with options: [String], on given: Connection) async throws {
+  /// - Parameter files: those that the flags name.
+  func install(
+    with options: [String], reading files: [String], on given: Connection,
+    open: (ChannelRepository) throws -> RepositoryPull
+  ) async throws {
     SystemTools.useStandardUmask()
     let owner = try owner()
     let entries = owner == nil ? [] : try CredentialFile.names(in: destination)
@@ -83,7 +88,7 @@ struct FollowerInstaller {
     var isReachable = true
     var repository: RepositoryService?
     if let source = connection.repository {
-      repository = try await RepositoryService(of: target, in: source)
+      repository = try await RepositoryService(try open(source), in: source)
     } else if let token {
       isReachable = try await token.confirm(at: connection.addresses, for: target.keyspace)
     } else {
@@ -102,6 +107,7 @@ struct FollowerInstaller {
     } else {
       user = try await SystemUser.ensure(service.ownUser, home: "/var/lib/\(service.directoryName)")
     }
+    for path in files { try await require(user, toRead: path) }
     let arguments =
       ["deploy"] + options + (try await flags(of: connection, repository, for: user)) + [
         "--", "\(target)", destination,
@@ -225,6 +231,8 @@ struct FollowerInstaller {
       round = .unknown(reason: "a drop-in replaces its command")
     } else if let repository {
       round = await repository.firstRound(of: report.change.command)
+    } else if !report.change.command.followsChannel {
+      round = .unknown(reason: "it may follow no channel")
     } else if isReachable {
       let wait = FirstRoundWait(for: report.change.command, token: report.tokenName, restart: restart)
       round = await wait.result(from: connection)

@@ -13,9 +13,9 @@ struct RepositoryService {
   private let offer: Result<MachineReport.Content?, ClientFailure>
 
   /// Refuses a wrong key or NAME. It only warns if the repository cannot be reached, as while an image is being built.
-  init(of target: ChannelReference, in source: ChannelRepository) async throws {
+  init(_ pull: RepositoryPull, in source: ChannelRepository) async throws {
     self.source = source
-    pull = try source.pull(of: target, pollingEvery: nil)
+    self.pull = pull
     do { offer = .success(try await RepositorySource(pull).newestContent()) } catch {
       let failure = ClientFailure(error)
       if let code = (error as? RepositoryError)?.code, code != .notFound {
@@ -33,11 +33,12 @@ struct RepositoryService {
 
   /// The settings of the unit. It holds the public keys themselves, so that their file need not stay.
   var settings: RepositorySettings {
-    RepositorySettings(
+    let signers: [VerifyingKey] = pull.repository.keys.signers
+    return RepositorySettings(
       address: directory ?? source.settings.address,
-      trust: TrustedKeys.text(of: pull.repository.keys.signers),
+      trust: signers.isEmpty ? nil : TrustedKeys.text(of: signers),
       encryptKey: source.settings.encryptKey.map(PathIdentity.absolute),
-      headerFile: source.settings.headerFile.map(PathIdentity.absolute))
+      headerFile: source.settings.headerFile.map(PathIdentity.absolute), isExact: source.settings.isExact)
   }
 
   /// What the service's user must be able to read.

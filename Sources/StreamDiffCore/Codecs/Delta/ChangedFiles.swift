@@ -15,7 +15,7 @@ package struct ChangedFiles: Sendable {
     /// Whether the receiver still has the old content of all earlier files when this one arrives.
     var seesEarlierFiles = true
 
-    var name: ArraySlice<UInt8> { path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...] }
+    var name: ArraySlice<UInt8> { BytePath(path).name }
     var directory: ArraySlice<UInt8> { path[..<name.startIndex] }
     var nameExtension: ArraySlice<UInt8> { path[(name.lastIndex(of: UInt8(ascii: ".")) ?? path.count)...] }
 

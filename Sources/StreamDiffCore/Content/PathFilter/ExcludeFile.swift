@@ -7,6 +7,8 @@ package enum ExcludeFile {
   package static let maximumBytes = 1 << 20
   /// The file at the top of a source that names what a release leaves out.
   package static let ignoreFile: String = ".streamdiffignore"
+  /// The file in which a version lifts the holds of its machines.
+  package static let holdsFile: String = ".streamdiffholds"
 
   private static let filterRules = [
     "include", "exclude", "merge", "dir-merge", "hide", "show", "protect", "risk", "syntax:",

@@ -100,7 +100,7 @@ package enum PrivateKeyFile {
   /// Whether a file in any directory is worth reading for a token: its name and its size both suggest one.
   package static func mayHoldToken(at path: [UInt8], size: UInt64) -> Bool {
     guard tokenFileSizes.contains(size) else { return false }
-    let name = path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...]
+    let name = BytePath(path).name
     return name.starts(with: ".env".utf8)
       || tokenSuffixes.contains { name.suffix($0.count).elementsEqual($0) }
   }

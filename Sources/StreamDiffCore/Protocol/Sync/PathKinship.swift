@@ -20,7 +20,7 @@ enum PathKinship: Hashable, Sendable {
     case .stem(let stem): return stem.of(path)
     case .version: return Self.withoutVersions(path)
     case .place:
-      let nameStart = path.lastIndex(of: Self.slash).map { $0 + 1 } ?? 0
+      let nameStart = BytePath(path).name.startIndex
       guard let suffix = Self.pathExtension(of: path[nameStart...]) else { return nil }
       return Self.withoutVersions(Array(path[..<nameStart])) + suffix
     }

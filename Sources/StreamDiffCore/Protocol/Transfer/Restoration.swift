@@ -77,11 +77,7 @@ package struct Restoration: Hashable, Sendable {
       }
     }
     guard savedBytes >= PatchFootprint.leastBytes else { return nil }
-    let parents = unchanged.union(edited).union(oldNames.values).lazy.flatMap(Self.directories)
+    let parents = unchanged.union(edited).union(oldNames.values).lazy.flatMap { BytePath($0).parents }
     directories = Set(parents.filter { baseline.bytes[$0] != nil })
-  }
-
-  private static func directories(above path: [UInt8]) -> [[UInt8]] {
-    path.indices.dropLast().filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
   }
 }

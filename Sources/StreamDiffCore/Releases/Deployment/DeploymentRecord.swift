@@ -5,12 +5,7 @@
 ///
 /// Integers are little-endian, and texts follow their length as u16.
 package struct DeploymentRecord: Hashable, Sendable {
-  /// A refusal that a later round could not derive again.
-  package struct Hold: Hashable, Sendable {
-    /// What was refused; `nil` for anything but the running content.
-    package let content: MachineReport.Content?
-    package let message: String
-  }
+  package typealias Hold = SourceGuard.Hold
 
   /// A version whose `--exec` has failed, and from which the machine goes back.
   package struct Rejection: Hashable, Sendable {

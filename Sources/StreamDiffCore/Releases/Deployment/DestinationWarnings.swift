@@ -1,5 +1,13 @@
 /// The warnings of a machine's report, and how long each of them lasts.
 package struct DestinationWarnings: Sendable {
+  package enum Finding: Sendable {
+    case survey([MachineWarning])
+    case lowSpace(MachineWarning?)
+    /// The files that a version has at shared paths.
+    case hidden([[UInt8]], fingerprint: Int, root: Digest?)
+    case deleted([[UInt8]])
+  }
+
   /// What the driver has last found in DEST; `nil` before its first look.
   package var found: [MachineWarning]?
   package var lowSpace: MachineWarning?
@@ -15,6 +23,15 @@ package struct DestinationWarnings: Sendable {
   }
 
   package var knowsHiddenFiles: Bool { hidden != nil }
+
+  mutating func note(_ finding: Finding) {
+    switch finding {
+    case .survey(let warnings): found = warnings
+    case .lowSpace(let warning): lowSpace = warning
+    case .hidden(let files, let fingerprint, let root): noteHidden(files, fingerprint: fingerprint, in: root)
+    case .deleted(let files): noteDeletion(of: files)
+    }
+  }
 
   /// The warning lasts for one version, and returns when another one changes those files. So one publisher sees it.
   package mutating func noteHidden(_ files: [[UInt8]], fingerprint: Int, in root: Digest?) {

@@ -24,7 +24,6 @@ package struct HoldLifts: Sendable {
     }
   }
 
-  package static let fileName: String = ".streamdiffholds"
   package static let maximumBytes: Int = 64 << 10
   /// Keeps several lines within a machine's report.
   private static let longestPattern: Int = 56
@@ -78,7 +77,7 @@ package struct HoldLifts: Sendable {
   /// Tells a publisher which lines to add, such as "publish .streamdiffholds with the line 'leave /a.db'".
   package static func advice(to verb: Verb, _ patterns: [String]) -> String {
     let lines = patterns.map { "'\(verb.rawValue) \($0)'" }.joined(separator: ", ")
-    return "publish \(fileName) with the \(patterns.count == 1 ? "line" : "lines") \(lines)"
+    return "publish \(ExcludeFile.holdsFile) with the \(patterns.count == 1 ? "line" : "lines") \(lines)"
   }
 
   /// A pattern that matches the path, and survives a report, a terminal and a shell's quotes.

@@ -18,12 +18,10 @@ package struct ServiceHealth: Sendable {
     }
   }
 
-  /// The pause between two checks, and between two of a service that is still starting.
-  package static let interval: Duration = .seconds(2)
+  package static let interval: Duration = RolloutLimits.checkInterval
+  /// The pause between two checks of a service that is still starting.
   package static let startInterval: Duration = .milliseconds(500)
   package static let timeout: Duration = .seconds(10)
-  /// A single failure may be a hiccup of the check itself.
-  static let failureLimit: Int = 2
 
   let tree: String
   private let start: Duration
@@ -52,7 +50,7 @@ package struct ServiceHealth: Sendable {
   var isHealthy: Bool? { failure == nil ? longestHealth.map { _ in true } : false }
 
   /// Unlike `failure`, this does not excuse a service that may still be starting.
-  var isFailing: Bool { failures?.count ?? 0 >= Self.failureLimit }
+  var isFailing: Bool { failures?.count ?? 0 >= RolloutLimits.checkFailures }
 
   /// Why the service counts as unhealthy.
   var failure: String? {

@@ -25,7 +25,7 @@ struct ServiceOutage: Sendable {
   /// The phase that an operator has started while the checks were failing.
   private var commandedPhase: LogIndex?
 
-  private var isUnhealthy: Bool { failedChecks >= ServiceHealth.failureLimit }
+  private var isUnhealthy: Bool { failedChecks >= RolloutLimits.checkFailures }
 
   /// Whether the service is down for a reason other than the switch of this phase.
   func isAlreadyDown(in phase: LogIndex) -> Bool {

@@ -54,7 +54,7 @@ package struct BatchPlanner: Sendable {
   private static let restartTime: Duration = .seconds(10)
   /// How long a machine needs to find and report that its service has died. The bake of a fix includes it.
   private static let detectionTime: Duration =
-    ServiceHealth.interval * ServiceHealth.failureLimit + .seconds(1)
+    RolloutLimits.checkInterval * RolloutLimits.checkFailures + .seconds(1)
 
   private let start: Duration
   private var memory: Memory

@@ -7,6 +7,10 @@ package enum RolloutLimits {
   package static let destinationBytes: Int = 256
   package static let messageBytes: Int = 512
   package static let checkOutputBytes: Int = 160
+  /// The pause between two health checks.
+  package static let checkInterval: Duration = .seconds(2)
+  /// Health checks that must fail in a row. A single failure may be a hiccup of the check itself.
+  package static let checkFailures: Int = 2
   /// Reports that one member holds. Each takes about 400 bytes, and at most 3 KiB.
   package static let reports: Int = 50_000
   /// Reports of one certificate identity on one member. A whole fleet may share a certificate.

@@ -3,14 +3,16 @@ package struct ServiceCommand: Hashable, Sendable {
   package struct Flag: Hashable, Sendable, CustomStringConvertible {
     private static let connectionNames: Set = [
       "--server", "--remote", "--token-file", "--login", "--zone", "--insecure", "--tls", "--tls-cert",
-      "--tls-key", "--tls-ca", "--repo", "--trust", "--encrypt-key", "--header-file",
+      "--tls-key", "--tls-ca", "--repo", "--from", "--trust", "--encrypt-key", "--header-file",
     ]
 
     package let name: String
     package let value: String?
 
     package var isForConnection: Bool { Self.connectionNames.contains(name) }
-    var isRepeatable: Bool { ["--shared", "--disposable", "--exclude"].contains(name) }
+    var isRepeatable: Bool {
+      ["--shared", "--disposable", "--exclude", "--exclude-from", "--path"].contains(name)
+    }
 
     package var words: [String] {
       guard let value else { return [name] }
@@ -28,7 +30,10 @@ package struct ServiceCommand: Hashable, Sendable {
   }
 
   /// Flags without a value. Only an edited unit needs the list, because it may have NAME or DEST right after one.
-  private static let switches: Set = ["--delete-anyway", "--insecure", "--login", "--json"]
+  private static let switches: Set = [
+    "--delete-anyway", "--insecure", "--login", "--json", "--or-newest", "--checksum", "--verbose",
+    "--stop-on-mass-deletion",
+  ]
 
   package let program: String
   package let target: ChannelReference
@@ -58,6 +63,9 @@ package struct ServiceCommand: Hashable, Sendable {
 
   /// The flags that are not for the connection.
   package var options: [Flag] { flags.filter { !$0.isForConnection } }
+
+  /// Whether the service takes nothing but the version of its channel.
+  package var followsChannel: Bool { !flags.contains { $0.name == "--or-newest" || $0.name == "--at" } }
 
   package func value(of name: String) -> String? { flags.last { $0.name == name }?.value }
 

@@ -106,17 +106,6 @@ public struct DirectoryKey: Hashable, Sendable {
   /// The path for a list that users read, in which the top directory is "./".
   static func listed(_ path: [UInt8]) -> [UInt8] { path.isEmpty ? Array("./".utf8) : path }
 
-  /// The directory that holds `path`, with its "/"; empty at the top.
-  static func directory(of path: [UInt8]) -> [UInt8] {
-    let name = isDirectory(path) ? path.dropLast() : path[...]
-    return name.lastIndex(of: UInt8(ascii: "/")).map { Array(path[...$0]) } ?? []
-  }
-
-  /// The last component of a file's path.
-  static func name(of path: [UInt8]) -> ArraySlice<UInt8> {
-    path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...]
-  }
-
   public static func record(_ path: [UInt8]) -> [UInt8] {
     var key = path
     key.append(0)
@@ -160,7 +149,7 @@ enum SpareName {
 
   /// Whether the file or directory at `path` has such a name.
   static func isName(of path: [UInt8]) -> Bool {
-    let name = DirectoryKey.name(of: DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path)
+    let name = BytePath(DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path).name
     guard name.count == prefix.count + digits, name.starts(with: prefix) else { return false }
     return UInt64(String(decoding: name.suffix(digits), as: UTF8.self), radix: 16) != nil
   }

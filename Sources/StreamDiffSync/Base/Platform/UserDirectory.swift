@@ -9,6 +9,13 @@ package enum UserDirectory {
     getenv(variable).map { PathText.string(cString: $0) }.flatMap { $0.hasPrefix("/") ? $0 : nil }
   }
 
+  /// The directory of the scan caches; `nil` if they are off.
+  package static var scans: String? {
+    func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
+    if let chosen = variable("STREAMDIFF_CACHE_DIR") { return chosen.isEmpty ? nil : chosen }
+    return cache.path(home: variable("HOME")).map { $0 + "/scans" }
+  }
+
   /// - Returns: `nil` if neither the directory's variable nor the home directory is set.
   package func path(home: String? = UserDirectory.absolutePath(in: "HOME")) -> String? {
     let (variable, standard) =

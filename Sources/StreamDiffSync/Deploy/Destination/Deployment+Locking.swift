@@ -54,6 +54,6 @@ extension Deployment {
   static func foreign(_ name: String, in path: String) -> FileError {
     FileError(
       .refused, path: "\(path)/\(name)",
-      "was not made by `pull --atomic`, which needs this name: move it away, or pull to another directory")
+      "was not made by `deploy`, which needs this name: move it away, or deploy to another directory")
   }
 }

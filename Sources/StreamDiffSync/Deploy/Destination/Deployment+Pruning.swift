@@ -48,7 +48,7 @@ extension Deployment {
     try RootedDirectory(opening: TreeLocation(directory: "\(path)/\(old)"))
       .forEachFile(skipping: Exclusions.none.contains) { file, _ in paths.append(file) }
     for file in paths {
-      let parents: [[UInt8]] = DirectoryKey.parents(of: file).map { target + $0 }
+      let parents: [[UInt8]] = BytePath(file).parents.map { target + $0 }
       try root.makeDirectories([target] + parents, mode: 0o700)
       let (from, name) = try root.parent(of: source + file)
       let to = try root.parent(of: target + file).directory

@@ -2,7 +2,7 @@ import Glibc
 import StreamDiffCore
 import Synchronization
 
-/// The destination of atomic pulls, locked against other pulls. All functions block.
+/// The destination of `deploy`, locked against other pulls. All functions block.
 ///
 ///     current                  relative link to the tree in use
 ///     .streamdiff-previous     relative link to the tree before it; see `setPrevious`
@@ -26,8 +26,8 @@ import Synchronization
 /// A process stays in the tree in which it has started. A program that reloads without a restart must therefore change
 /// into `current` again, and one that reads several files for a request should resolve that link only once.
 final class Deployment: Sendable {
-  static let shared = "shared/"
-  static let sharingSign = "\(state)/shared/"
+  static let shared = DeploymentLayout.shared
+  static let sharingSign = DeploymentLayout.sharingSign
   static let state = DeploymentLayout.state
   private static let currentLink = DeploymentLayout.currentLink
   private static let activatedLink = "\(state)/activated"
@@ -69,8 +69,7 @@ final class Deployment: Sendable {
     try root.makeDirectories([Array(Self.trees.utf8)], mode: 0o755)
   }
 
-  static func exists(at path: String) -> Bool { PathText.exists("\(path)/\(state)") }
-  static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
+  static func exists(at path: String) -> Bool { DeploymentLayout.exists(at: path) }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func path(of tree: String, in path: String) -> String { "\(path)/\(trees)\(tree)" }
   static func statePath(in path: String) -> String { "\(path)/\(state)" }
@@ -111,18 +110,6 @@ final class Deployment: Sendable {
     var volume = statvfs()
     guard statvfs(PathText.cString(path), &volume) == 0 else { return 0 }
     return UInt64(geteuid() == 0 ? volume.f_bfree : volume.f_bavail) * UInt64(volume.f_frsize)
-  }
-
-  /// The deployment into whose trees or shared data a path leads. The last components of the path need not exist.
-  static func owner(of path: String) -> String? {
-    var rest = PathText.resolved(path) ?? path
-    while true {
-      let (parent, name) = PathText.split(rest)
-      guard parent != rest else { return nil }
-      if name.elementsEqual(trees.utf8.dropLast()), exists(at: parent) { return parent }
-      if name.elementsEqual(shared.utf8.dropLast()), hasSharedData(at: parent) { return parent }
-      rest = PathText.resolved(parent) ?? parent
-    }
   }
 
   func release() { lock.release() }

@@ -43,7 +43,7 @@ struct HiddenEntries: Sendable {
   private mutating func add(_ key: [UInt8], to hasher: inout Hasher) {
     let path = Array(DirectoryKey.path(of: key))
     if DirectoryKey.isDirectory(path) { return directories.append(path) }
-    guard !Self.placeholders.contains(Array(DirectoryKey.name(of: path))) else { return }
+    guard !Self.placeholders.contains(Array(BytePath(path).name)) else { return }
     if DirectoryKey.isRecord(key) { files.append(path) }
     hasher.combine(key)
   }

@@ -93,7 +93,7 @@ struct InPlaceSwitch {
       wanted.covers)
     // An excluded directory moves as a whole, so it gains no entry.
     let names = differing.map { path in
-      Self.name(DirectoryKey.parents(of: path).first(where: local.isKept) ?? path)
+      Self.name(BytePath(path).parents.first(where: local.isKept) ?? path)
     }
     for name in Set(names) {
       if let start, let status = try? to.status(of: name), FileStamp(status).changed > start { continue }
@@ -121,7 +121,7 @@ struct InPlaceSwitch {
   }
 
   private func bring(_ path: [UInt8], from: RootedDirectory, to: RootedDirectory) -> Bool {
-    makeDirectories(DirectoryKey.parents(of: path), in: to)
+    makeDirectories(BytePath(path).parents, in: to)
     return move(path, from: from, to: to)
   }
 

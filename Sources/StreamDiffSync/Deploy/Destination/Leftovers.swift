@@ -119,7 +119,7 @@ struct Leftovers: Sendable {
   private func isReproducible(_ path: [UInt8], _ status: stat, in root: RootedDirectory) -> Bool {
     if local.isDisposable(path) || PythonCache.contains(path) { return true }
     switch status.st_mode & S_IFMT {
-    case S_IFREG: return TemporaryName.matches(DirectoryKey.name(of: path))
+    case S_IFREG: return TemporaryName.matches(BytePath(path).name)
     case S_IFLNK: return (try? FileReader(root).target(of: path)) == LocalPaths.Shared.target(of: path)
     case S_IFDIR: return false
     // Sockets, pipes and devices hold no data.

@@ -26,17 +26,17 @@ struct LocalPaths: Sendable {
         throw FileError(.refused, "--shared \(error)")
       }
       isDirectory =
-        DirectoryKey.isDirectory(bytes) || !DirectoryKey.name(of: path).contains(UInt8(ascii: "."))
+        DirectoryKey.isDirectory(bytes) || !BytePath(path).name.contains(UInt8(ascii: "."))
     }
 
     /// The directories above it, the outermost first.
-    var parents: [[UInt8]] { DirectoryKey.parents(of: path) }
+    var parents: [[UInt8]] { BytePath(path).parents }
 
     /// What its link holds.
     var target: [UInt8] { Self.target(of: path) }
 
     static func target(of path: [UInt8]) -> [UInt8] {
-      let depth = DirectoryKey.parents(of: path).count + 2
+      let depth = BytePath(path).parents.count + 2
       return Array(String(repeating: "../", count: depth).utf8) + "shared/".utf8 + path
     }
   }
@@ -129,12 +129,5 @@ extension RootedDirectory {
 
   private static func inherited(from parent: OpenFile) -> mode_t {
     ((try? parent.status(path: ""))?.st_mode ?? 0) & S_ISGID
-  }
-}
-
-extension DirectoryKey {
-  /// The directories above a path, the outermost first.
-  static func parents(of path: [UInt8]) -> [[UInt8]] {
-    path.indices.dropLast().filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
   }
 }

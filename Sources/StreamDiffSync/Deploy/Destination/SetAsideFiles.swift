@@ -86,7 +86,7 @@ struct SetAsideFiles: Sendable {
     }
     // Each call fails unless the directory is now empty. A child comes before its parent.
     let folders = UnversionedFiles(root: root).folders + SetAside(root: root).folders
-    let parents = Set(indexes.flatMap { DirectoryKey.parents(of: places[$0]) })
+    let parents = Set(indexes.flatMap { BytePath(places[$0]).parents })
     for directory in parents.sorted(by: { $0.count > $1.count })
     where folders.contains(where: { directory.starts(with: $0) }) {
       guard let (parent, name) = try? root.parent(of: directory) else { continue }
@@ -115,7 +115,7 @@ struct SetAsideFiles: Sendable {
 
   /// Only directories tell, because a file of overlayfs may report the device of its layer.
   private static func isBelowMount(_ path: [UInt8], _ folder: [UInt8], _ root: RootedDirectory) -> Bool {
-    let devices = [folder, folder + DirectoryKey.directory(of: path)].map { try? root.status(of: $0).st_dev }
+    let devices = [folder, folder + BytePath(path).parent].map { try? root.status(of: $0).st_dev }
     return devices[0] != devices[1]
   }
 

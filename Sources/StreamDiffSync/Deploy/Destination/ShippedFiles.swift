@@ -128,7 +128,7 @@ final class ShippedFiles: Sendable {
     }
     return Listing(
       entries: Dictionary(entries.lazy.map { ($0.path, $0) }) { first, _ in first },
-      intactBytecode: Set(bytecode.flatMap { [$0.path] + DirectoryKey.parents(of: $0.path) }))
+      intactBytecode: Set(bytecode.flatMap { [$0.path] + BytePath($0.path).parents }))
   }
 
   private func open() -> RootedDirectory? {

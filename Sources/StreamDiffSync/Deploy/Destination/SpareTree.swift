@@ -46,12 +46,12 @@ struct SpareTree: Sendable {
     ) {
       entry in
       if !entry.isEmpty, local.contains(entry) {
-        if !local.isDisposable(entry) { stamps[DirectoryKey.directory(of: entry)] = nil }
+        if !local.isDisposable(entry) { stamps[BytePath(entry).parent] = nil }
       } else if WriteAheadFile(entry) != nil {
-        stamps[DirectoryKey.directory(of: entry)] = nil
+        stamps[BytePath(entry).parent] = nil
       } else if local.hasKept, DirectoryKey.isDirectory(entry), shipped.lacks(entry) {
         // It may get an excluded file.
-        stamps[DirectoryKey.directory(of: entry)] = nil
+        stamps[BytePath(entry).parent] = nil
       } else if DirectoryKey.isDirectory(entry) {
         stamps[entry] = Self.stamp(ofDirectory: entry, in: original)
       }

@@ -23,7 +23,7 @@ struct TreeFingerprint: Sendable {
     sealFile = TreeSeal.file(of: tree, at: path)
     var directory: ArraySlice<UInt8>?
     for entry in paths {
-      let start = entry.dropLast().lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0
+      let start = BytePath(entry).parent.count
       if exchange(&directory, with: entry[..<start]) != entry[..<start] { runs.append(Run(firstPath: entry)) }
       let name = entry.isEmpty ? [UInt8(ascii: ".")] : entry[start...].prefix { $0 != UInt8(ascii: "/") }
       runs[runs.count - 1].names += name.map { CChar(truncatingIfNeeded: $0) } + [0]

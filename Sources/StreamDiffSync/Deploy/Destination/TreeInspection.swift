@@ -175,8 +175,8 @@ struct TreeInspection: Sendable {
       let own = all.filter { $0.kind == .directory || files.contains($0.path) }
       // A directory that holds only the application's files may or may not be part of the version.
       let added = all.filter { $0.kind != .directory && !files.contains($0.path) }.map(\.path)
-      let doubtful = Set((added + local.shared.map(\.path)).flatMap(DirectoryKey.parents)).subtracting(
-        files.flatMap(DirectoryKey.parents))
+      let doubtful = Set((added + local.shared.map(\.path)).flatMap { BytePath($0).parents }).subtracting(
+        files.flatMap { BytePath($0).parents })
       return [own.filter { !doubtful.contains($0.path) }, own].map { DirectoryContent($0).tree.root }.first(
         where: name.matches)
     }

@@ -60,7 +60,7 @@ struct TreeLinker {
     }
     // With an empty tree to compare, the deletion guard would let any keyspace through.
     if linked == 0, var failure = lastFailure {
-      failure.detail += "; --atomic needs a file system with hard links"
+      failure.detail += "; `deploy` needs a file system with hard links"
       throw failure
     }
     try finishDirectories()
@@ -120,7 +120,7 @@ struct TreeLinker {
     throws(FileError)
   {
     try self.init(from: current, to: target, local, requiresKept: requiresKept)
-    let parents = Set(paths.flatMap(DirectoryKey.parents))
+    let parents = Set(paths.flatMap { BytePath($0).parents })
     try link { paths.contains($0) || parents.contains($0) }
     try finishDirectories()
   }
@@ -248,7 +248,7 @@ struct TreeLinker {
     var parents: Set<[UInt8]> = []
     func isLocal(_ path: [UInt8]) -> Bool {
       guard local.isKept(path) else { return local.contains(path) }
-      parents.formUnion(DirectoryKey.parents(of: path))
+      parents.formUnion(BytePath(path).parents)
       return true
     }
     source.forEachFile(skipping: isLocal) { _, _ in }

@@ -18,7 +18,7 @@ struct TreeSeal: Sendable {
   private static let magic: [UInt8] = Array("SDSEAL02".utf8)
   private static let firstMagic: [UInt8] = Array("SDSEAL01".utf8)
 
-  let offer: DeploymentMachine.Offer
+  let offer: SourceOffer
   /// The root of what the pull has selected, after which the tree is named.
   let root: Digest
   let isArchive: Bool
@@ -28,7 +28,7 @@ struct TreeSeal: Sendable {
   private var files: [UInt8] = []
   private var hasFirstFormat: Bool = false
 
-  init(_ offer: DeploymentMachine.Offer, root: Digest, isArchive: Bool, publisher: String?) {
+  init(_ offer: SourceOffer, root: Digest, isArchive: Bool, publisher: String?) {
     (self.offer, self.root, self.isArchive, self.publisher) = (offer, root, isArchive, publisher)
   }
 

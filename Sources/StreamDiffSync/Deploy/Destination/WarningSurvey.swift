@@ -100,7 +100,7 @@ extension RootedDirectory {
         continue
       }
       visit(path)
-      guard let top = DirectoryKey.parents(of: path).first(where: { !directories.contains($0) }) else {
+      guard let top = BytePath(path).parents.first(where: { !directories.contains($0) }) else {
         continue
       }
       while waiting.last?.starts(with: top) == true { waiting.removeLast() }

@@ -39,7 +39,7 @@ struct WalkSurvey {
         programs.append(path)
       }
       if path.count > Self.ignoreFile.count, path.last == Self.ignoreFile.last,
-        DirectoryKey.name(of: path) == Self.ignoreFile[...]
+        BytePath(path).name == Self.ignoreFile[...]
       {
         facts.misplacedRules.append(nestedRules(at: path))
       }

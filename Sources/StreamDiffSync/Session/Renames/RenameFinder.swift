@@ -198,7 +198,7 @@ struct RenameFinder: Sendable {
         let file = rest.removeFirst()
         guard case .file(let depth, _, let items) = record.content, let key = record.content.key else {
           guard changes[file].onlySide == .local else { return }
-          local.withoutPieces[DirectoryKey.name(of: changes[file].path), default: []].append(file)
+          local.withoutPieces[BytePath(changes[file].path).name, default: []].append(file)
           return
         }
         let number = numbers[key] ?? local.contents.count
@@ -257,7 +257,7 @@ struct RenameFinder: Sendable {
       renames.moves.append(Renames.Move(oldPath: oldPath, contents: remoteOnly))
     }
     if remoteOnly.isEmpty, remote.onlySide == .remote {
-      if let file = local.withoutPieces[DirectoryKey.name(of: remote.path)]?.popLast() {
+      if let file = local.withoutPieces[BytePath(remote.path).name]?.popLast() {
         link(file, isMove: true)
       }
       return

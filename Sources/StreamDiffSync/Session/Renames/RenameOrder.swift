@@ -51,7 +51,7 @@ struct RenameOrder {
     for record in records.indices { numbers[path(record)] = record }
     for (path, record) in numbers where !path.isEmpty {
       let isDeletion = records[record].change == .delete
-      if let parent = numbers[DirectoryKey.directory(of: path)],
+      if let parent = numbers[BytePath(path).parent],
         (records[parent].change == .delete) == isDeletion
       {
         if isDeletion { structure[parent].append(record) } else { structure[record].append(parent) }

@@ -10,7 +10,7 @@ enum RotatedName {
 
   /// The paths from which `path` may have been rotated: `app.log` for `app.log.1.gz`, `app.log.old` and `app-2026-01-31.log`.
   static func origins(of path: [UInt8]) -> [[UInt8]] {
-    let name = DirectoryKey.name(of: path)
+    let name = BytePath(path).name
     let start = path.count - name.count
     let suffix = path[start...].lastIndex(of: dot)
     var origins: [[UInt8]] = []

@@ -19,7 +19,7 @@ struct UnrelatedFiles: Sendable {
   /// Explains a refusal where names alone excuse no deletion.
   func note(on namesake: FileSuccession.Pair) -> String {
     "\(printable(added[namesake.new].path)) counts as the successor of \(printable(deleted[namesake.old].oldPath)) "
-      + "only in an atomic push that retains the previous version, and in `pull --atomic` of its result"
+      + "only in an atomic push that retains the previous version, and in a `deploy` of its result"
   }
 
   /// Stops counting the deleted files that have a successor, if the receiver retains them. For a refusal, it notes
@@ -88,10 +88,10 @@ struct UnrelatedFiles: Sendable {
   /// - Parameter lost: those with the most pieces first.
   private static func describe(_ lost: [[UInt8]], sizes: [[UInt8]: UInt64]?) -> String? {
     guard !lost.isEmpty else { return nil }
-    let limit = ReleaseFinding.maximumPaths
+    let limit = NameList.maximumPaths
     guard let sizes else {
       let names = lost.prefix(limit).map { printable($0) }
-      return "the loss includes \(ReleaseFinding.list(names, of: names.count))"
+      return "the loss includes \(NameList.text(names, of: names.count))"
     }
     let known = lost.compactMap { path in sizes[path].map { (path: path, size: $0) } }
     let names = known.sorted { $0.size > $1.size }.prefix(limit).map {
@@ -100,7 +100,7 @@ struct UnrelatedFiles: Sendable {
     guard !names.isEmpty else { return nil }
     let bytes = readable(bytes: known.reduce(UInt64(0)) { $0 &+ $1.size })
     let amount = known.count < lost.count ? "at least \(bytes)" : bytes
-    return "the loss is \(amount), in \(ReleaseFinding.list(Array(names), of: lost.count))"
+    return "the loss is \(amount), in \(NameList.text(Array(names), of: lost.count))"
   }
 }
 

@@ -7,7 +7,8 @@ import StreamDiffCore
 struct ExternalPull {
   let keyspace: KeyspaceName
   let destination: any ExternalDestination
-  let options: PullOptions
+  let pull: PullRun
+  private var options: PullOptions { pull.options }
   let observer: any TransferObserver
 
   func run(_ client: any PullClient) async throws -> PullResult {
@@ -17,7 +18,7 @@ struct ExternalPull {
     }
     let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
     let meter = SyncMeter()
-    let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace, options.handshake) {
+    let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace, pull.handshake) {
       (try await fetch(over: before.entries, excluding: exclusions, from: $0, $1, meter), $2)
     }
     let budget = try await destination.beginWriting()
@@ -43,7 +44,7 @@ struct ExternalPull {
     } else {
       if let refusal { throw refusal }
       if options.deletions == .guarded {
-        try options.deletionTally?.count(
+        try pull.deletionTally?.count(
           from: plan.held, to: plan.tree.count, deadlines: destination.carriesDeadlines ? deadlines.count : 0)
       }
       let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
@@ -60,7 +61,7 @@ struct ExternalPull {
 
   private func refusal(deleting count: Int, of total: Int) -> ClientFailure? {
     // A follower's last key is no mass deletion.
-    guard options.deletions == .guarded, !(options.follows && total == 1) else { return nil }
+    guard options.deletions == .guarded, !(pull.follows && total == 1) else { return nil }
     do { try DeletionGuard.check(count, of: total, .entries) } catch {
       return ClientFailure(error)
     }

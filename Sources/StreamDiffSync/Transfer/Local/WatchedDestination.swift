@@ -5,7 +5,7 @@ import Synchronization
 ///
 /// The pull's own writes are reported like any others. They cause no round, because they lead to the root that it has pulled.
 ///
-/// Edits of an atomic tree, an NDJSON file or a store are repaired only when the keyspace next changes.
+/// Edits of an NDJSON file or a store are repaired only when the keyspace next changes.
 package final class WatchedDestination: Sendable {
   /// The pause after the destination could not be read.
   private static let retryInterval = Duration.seconds(1)
@@ -41,7 +41,7 @@ package final class WatchedDestination: Sendable {
 
   /// - Parameter isRepair: whether the round has only undone local edits.
   package func roundEnded(_ result: PullResult, _ options: PullOptions, isRepair: Bool) {
-    edits.withLock { $0.expected = result.isComplete && result.deployed == nil ? result.summary.root : nil }
+    edits.withLock { $0.expected = result.isComplete ? result.summary.root : nil }
     tree.history.forgetLostMounts()
     lastFailure.withLock { $0 = nil }
     let summary = result.summary

@@ -31,11 +31,6 @@ public struct DeploymentOptions: Sendable {
   package var grace: Duration?
 
   public init() {}
-
-  /// Whether `shared` names a path of the tree.
-  func shares(_ path: [UInt8]) -> Bool {
-    shared.contains { (try? PathSelection.normalized(PathText.bytes($0))) == path }
-  }
 }
 
 /// The tree to which `current` leads after a pull.

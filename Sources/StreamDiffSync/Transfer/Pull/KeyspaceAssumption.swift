@@ -45,9 +45,10 @@ final class KeyspaceAssumption: Sendable {
   /// Guesses from an existing destination. Blocks.
   /// - Returns: `nil` if a wrong guess could make the pull read all files twice.
   static func guess(
-    about keyspace: KeyspaceName, _ client: any PullClient, from dest: TransferLocation,
+    about keyspace: KeyspaceName, _ client: any PullClient, from destination: PullDestination,
     _ options: PullOptions, exclusions: Exclusions
   ) -> KeyspaceAssumption? {
+    let dest: TransferLocation = destination.location
     guard dest.exists, !options.isDryRun, options.keyField == nil,
       options.format == .automatic || options.format == .archive, let isDirectory = try? dest.isDirectory()
     else { return nil }
@@ -56,13 +57,14 @@ final class KeyspaceAssumption: Sendable {
       return KeyspaceAssumption(.plain, isArchive: false, of: keyspace, client, isKnown: false)
     }
     // An archive has a scan cache of its own.
-    let known = options.cache.watched?.isArchive ?? client.wasArchive ?? options.deployed?.isArchive
+    let known = destination.cache.watched?.isArchive ?? client.wasArchive ?? destination.replaced?.isArchive
     let cached = [false, true].filter { isArchive in
       if let known { return isArchive == known }
-      let scan = ScanOptions(exclusions: exclusions, isArchive: isArchive, cache: options.cache)
+      let scan = ScanOptions(exclusions: exclusions, isArchive: isArchive, cache: destination.cache)
       return ScanCacheFile(of: dest.name, scan)?.exists == true
     }
-    guard cached.count == 1, !options.cache.readsEverything, cached[0] || options.format == .automatic else {
+    guard cached.count == 1, !destination.cache.readsEverything, cached[0] || options.format == .automatic
+    else {
       return nil
     }
     return KeyspaceAssumption(.directory, isArchive: cached[0], of: keyspace, client, isKnown: false)

@@ -64,7 +64,7 @@ extension PullClient {
     }
     guard records.count == 1,
       case .file = try DirectoryRecord(decoding: records[0].value, path: records[0].path).content,
-      DirectoryKey.directory(of: records[0].path).isEmpty
+      BytePath(records[0].path).parent.isEmpty
     else {
       throw ClientFailure(
         .refused,

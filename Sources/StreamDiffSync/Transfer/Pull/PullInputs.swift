@@ -84,30 +84,29 @@ final class InputKeeper: Sendable {
   /// The rounds of a continuous pull report each path once.
   private let reported = Mutex<Set<[UInt8]>>([])
 
-  /// - Returns: the options with which the pull may run.
+  /// - Returns: the run with the exclusions that it needs.
   func protect(
-    in dest: TransferLocation, _ given: PullOptions, pulling keyspace: KeyspaceName,
+    in dest: TransferLocation, _ given: PullRun, pulling keyspace: KeyspaceName,
     from client: any PullClient,
     _ observer: any TransferObserver
-  ) async throws -> PullOptions {
-    guard case .path(let destination) = dest, !given.inputs.isEmpty else { return given }
+  ) async throws -> PullRun {
+    guard case .path(let destination) = dest, !given.options.inputs.isEmpty else { return given }
     let found = await FileThreads.run {
-      given.inputs.flatMap { input in input.entries(in: destination).map { (input, $0) } }
+      given.options.inputs.flatMap { input in input.entries(in: destination).map { (input, $0) } }
     }
     guard !found.isEmpty else { return given }
     try await client.open()
     let kind = try await client.kind(of: keyspace)
-    var options = given
+    var run = given
+    var options: PullOptions { run.options }
     for (input, entry) in found {
       let subject = "\(input.name) \(PathText.display(input.path))"
       if entry.isEmpty, input.isRepository || kind == .plain {
         throw ClientFailure(.refused, "DEST is \(subject), which the pull would destroy: choose another DEST")
       }
       guard kind == .directory, options.deletions != .none || input.isRepository,
-        let path = options.deployment == nil ? entry : DeploymentLayout.pathInTree(of: entry), !path.isEmpty,
-        try !options.exclusions().contains(path),
-        // A shared link leads out of the tree, and a pull keeps it.
-        options.deployment?.shares(path) != true
+        let path = options.layout == nil ? entry : options.layout?.replacedPath(of: entry), !path.isEmpty,
+        try !options.exclusions().contains(path)
       else { continue }
       let name = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path
       func next(after key: [UInt8]) async throws -> [UInt8] {
@@ -118,7 +117,7 @@ final class InputKeeper: Sendable {
         present.append(each)
       }
       if present.contains(path), !input.isRepository {
-        options.updatedInputs.insert(path)
+        run.updatedInputs.insert(path)
         continue
       }
       let pattern = Exclusions.pattern(matching: name)
@@ -127,15 +126,15 @@ final class InputKeeper: Sendable {
           .refused,
           "\(subject) lies in \(cause): move it elsewhere, or add --exclude '\(PathText.display(pattern))'")
       }
-      guard options.deployment == nil else {
-        throw refusal("a tree of --atomic, and the next one would lack it")
+      guard options.layout == nil else {
+        throw refusal("a deployed tree, and the next one would lack it")
       }
       // An empty directory in the place of a repository loses nothing by the exclusion.
       if present == [path], try await !next(after: path + [0, 0xff]).starts(with: path) { present = [] }
       guard present.isEmpty else {
         throw refusal("DEST, where the keyspace has other content at \(printable(name))")
       }
-      options.exclude.append(pattern)
+      run.options.exclude.append(pattern)
       guard try options.exclusions().contains(path) else {
         throw refusal("DEST, under a name that is not UTF-8")
       }
@@ -144,7 +143,7 @@ final class InputKeeper: Sendable {
           "keeps \(printable(path)) in DEST although the keyspace lacks it, because it belongs to \(subject)")
       }
     }
-    return options
+    return run
   }
 }
 

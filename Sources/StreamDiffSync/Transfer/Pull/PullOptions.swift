@@ -29,31 +29,15 @@ public struct PullOptions: Sendable {
   /// How long a single pull waits for another one that writes to the destination. It then reads the keyspace, or the tag,
   /// as it is at that time. With zero it is refused at once. `follow` ignores this.
   public var lockWait: Duration = .zero
-  /// Set for an atomic pull, which keeps trees in the destination and switches its link `current`.
-  public var deployment: DeploymentOptions?
+  /// `nil` for a pull that writes in place.
+  package var layout: (any PullLayout)?
   /// Called from any thread for each file, link or line that the pull has written or deleted. The pull waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var requestedSettings: [Setting] = []
   /// Gets the server's reports, and twice a second the bytes that have arrived.
   package var trace: AdaptationTrace?
-  /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
-  var deletionTally: DeletionTally?
-  /// Shared by the rounds of a continuous pull.
-  var deadlineWarning: FirstWarning?
-  /// Set while a pull with `lockWait` runs.
-  var claim: DestinationClaim?
-  /// Opens every session of the pull.
-  var handshake = Handshake()
-  /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
+  /// What the pull must not delete.
   package var inputs: [PullInput] = []
-  let inputKeeper = InputKeeper()
-  /// Shared by the rounds of a continuous pull.
-  let unsavedRecord: PullRecordStore.Memory = PullRecordStore.Memory()
-  var updatedInputs: Set<[UInt8]> = []
-  /// Set for the tree that will replace a deployment's current one.
-  var deployed: (any ReplacedTree)?
-  /// Whether this pull is a round of a follower.
-  var follows: Bool = false
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions

@@ -296,7 +296,7 @@ struct PullPlan: Differences {
       guard let nested = DeploymentLayout.nested(losing: change.path, in: before) else { continue }
       throw SyncLocalError(
         .tooManyDeletions(count: deleted, of: before.countedEntries),
-        "\(printable(nested)) holds the trees and data of `pull --atomic`, and this would delete them: "
+        "\(printable(nested)) holds the trees and data of `deploy`, and this would delete them: "
           + "--exclude it; nothing has been changed")
     }
     do { return try Clearance(judging: change, after: earlier) } catch {

@@ -1,117 +1,61 @@
 import Glibc
-public import StreamDiffCore
-
-/// The result of a pull, or of its dry run.
-public struct PullResult: Sendable {
-  public struct Change: Sendable {
-    /// Path of a file or link, or key of a line.
-    public let path: [UInt8]
-    public let isDeletion: Bool
-  }
-
-  public internal(set) var summary: TransferSummary
-  /// Number of deleted files and links, or lines.
-  public internal(set) var deleted: Int
-  /// How many of the deleted files and links have a new name.
-  package internal(set) var renamed = 0
-  /// Number of files and links that stay in a directory although the keyspace lacks them.
-  public internal(set) var kept: Int = 0
-  /// Those of them that an earlier pull may have written, because no record of the directory exists. `deletesOtherFiles`
-  /// deletes them. Later pulls keep them without listing them.
-  public internal(set) var unknownFiles: [[UInt8]] = []
-  public internal(set) var skipped: [SkippedEntry] = []
-  public internal(set) var skippedCount = 0
-  /// Whether `skipped` lists files, which a later pull may be able to write. Skipped keys of a store stay unsupported.
-  package internal(set) var hasSkippedFiles = false
-  public internal(set) var isDryRun = false
-  /// Planned changes; only in a dry run.
-  public internal(set) var changes: [Change] = []
-  /// Why the pull would stop before its first change; only in a dry run.
-  public internal(set) var refusal: ClientFailure?
-
-  /// How many patches the pull applied; 0 if it compared everything.
-  public internal(set) var patches = 0
-  /// Why the pull compared although the server had sent patches.
-  public internal(set) var patchFailure: String?
-  /// Why the pull fetched a megabyte or more of an update by comparison.
-  public internal(set) var patchFallback: String?
-
-  /// The version that the pull read; `nil` if the keyspace has no versions.
-  public internal(set) var version: UInt64?
-  /// The keyspace's root, without excluded paths.
-  var servedRoot: Digest?
-  var isArchive = false
-  /// The current tree after an atomic pull; `nil` after other pulls, and if entries were skipped.
-  public internal(set) var deployed: DeployedTree?
-  /// The state of the content that the pull read.
-  public internal(set) var pushState = PushState.unknown
-
-  /// Whether a directory push was running or had been interrupted, so that the files may be from two versions.
-  public var hasUnfinishedPush: Bool { pushState.isUnfinished }
-
-  /// Whether every entry arrived. If not, `skipped` or `refusal` gives the reason.
-  public var isComplete: Bool { skippedCount == 0 && refusal == nil }
-
-  fileprivate func keeping(_ files: KeptSummary) -> PullResult {
-    var result = self
-    result.kept = files.count
-    result.unknownFiles = files.unknown
-    return result
-  }
-
-  /// Adds what the server's hello says about the content that a pull into files has read.
-  fileprivate func described(by server: Hello?) -> PullResult {
-    var result = self
-    result.version = server?.servedVersion
-    result.servedRoot = server?.root
-    result.pushState = server?.pushState ?? .unknown
-    result.summary.deadlinesNotCarried = server?.deadlines?.count ?? 0
-    return result
-  }
-}
+import StreamDiffCore
 
 /// Compares a destination with a keyspace, applies the deletion guard, and fetches what differs.
 struct PullTransfer {
-  let keyspace: KeyspaceName
-  let dest: TransferLocation
-  let options: PullOptions
-  let observer: any TransferObserver
+  private let keyspace: KeyspaceName
+  private let destination: PullDestination
+  private let pull: PullRun
+  private let observer: any TransferObserver
+  private var dest: TransferLocation { destination.location }
+  private var options: PullOptions { pull.options }
+
+  init(
+    of keyspace: KeyspaceName, into destination: PullDestination, _ pull: PullRun,
+    _ observer: any TransferObserver
+  ) {
+    self.keyspace = keyspace
+    self.destination = destination
+    self.pull = pull
+    self.observer = observer
+  }
 
   func run(_ client: any PullClient) async throws -> PullResult {
     let start = TransferStart(client)
-    var result = try await pull(from: client)
+    var result = try await transfer(from: client)
     if result.hasUnfinishedPush { observer.warn(PushState.warning(about: keyspace)) }
     start.finish(&result.summary)
     return result
   }
 
-  private func pull(from client: any PullClient) async throws -> PullResult {
+  private func transfer(from client: any PullClient) async throws -> PullResult {
     switch dest {
     case .path, .stream:
       let result = try await pullFiles(from: client)
       if result.summary.deadlinesNotCarried > 0,
-        options.deadlineWarning?.claim() ?? true
+        pull.deadlineWarning.claim()
       {
         observer.warn(DeadlineNotice.pull(of: keyspace))
       }
       return result
     case .export, .backup, .external:
-      guard case .external(let database) = dest, let destination = database.destination else {
+      guard case .external(let database) = dest, let store = database.destination else {
         throw ClientFailure(.refused, "\(dest.name) can only be read")
       }
       guard options.paths.isEmpty else { throw ClientFailure(.refused, Exclusions.pathsNeedDirectory) }
       try await client.open()
       try database.check(try await client.kind(of: keyspace), of: keyspace)
       return try await ExternalPull(
-        keyspace: keyspace, destination: destination, options: options, observer: observer
+        keyspace: keyspace, destination: store, pull: pull, observer: observer
       ).run(client)
     }
   }
 
   private func pullFiles(from client: any PullClient) async throws -> PullResult {
     let rules = try rules()
-    let guess = await FileThreads.run { [keyspace, dest, options] in
-      KeyspaceAssumption.guess(about: keyspace, client, from: dest, options, exclusions: rules.exclusions)
+    let guess = await FileThreads.run { [keyspace, destination, options] in
+      KeyspaceAssumption.guess(
+        about: keyspace, client, from: destination, options, exclusions: rules.exclusions)
     }
     if let guess {
       do { return try await pullFiles(assuming: guess, rules, client) } catch is KeyspaceAssumption.Mistake {}
@@ -135,7 +79,7 @@ struct PullTransfer {
     // Another pull may be writing to the directory, or this one is about to lock it.
     var isContended = false
     defer { if !isContended { created?.removeIfUndecided() } }
-    if created != nil { options.claim?.hasCreatedDestination = true }
+    if created != nil { destination.claim?.hasCreatedDestination = true }
     let tuning = SessionTuning(requested: options.requestedSettings)
     // The server reports rejected settings only after the seal.
     let route = AsyncCondition(
@@ -150,7 +94,7 @@ struct PullTransfer {
       do {
         return try await observer.guarding {
           defer {
-            options.claim?.release()
+            destination.claim?.release()
             created?.removeIfUndecided()
           }
           if let directory = sink.directory, !options.isDryRun {
@@ -185,9 +129,9 @@ struct PullTransfer {
       try await FileThreads.run { () throws in try exclusions.checkAncestors(in: dest.name) }
       // A mistyped path must not leave an empty destination behind.
       if !dest.exists, !options.isDryRun {
-        _ = try await client.root(of: keyspace, without: exclusions, options.handshake)
+        _ = try await client.root(of: keyspace, without: exclusions, pull.handshake)
       }
-    } else if options.deployment == nil {
+    } else if destination.records != nil {
       rules.sparesLostAndFound = try await LostAndFound.isLocal(to: dest.name, keyspace, client)
     }
   }
@@ -209,7 +153,7 @@ struct PullTransfer {
     } catch {
       await opened?.close(keepingPartialFiles: true)
       // The destination may be unreadable only because the guess is wrong.
-      if opened == nil, options.claim?.isPending != true {
+      if opened == nil, destination.claim?.isPending != true {
         try await connecting
         try await assumption.confirm()
       }
@@ -224,20 +168,20 @@ struct PullTransfer {
       rules.onChange = { onChange(PullResult.Change(path: $0, isDeletion: $1)) }
     }
     rules.keepsOthers = options.deletions == .none
-    rules.inputs = options.updatedInputs
+    rules.inputs = pull.updatedInputs
     rules.isGuarded = options.deletions == .guarded
-    if rules.isGuarded { rules.deletionTally = options.deletionTally }
+    if rules.isGuarded { rules.deletionTally = pull.deletionTally }
     rules.isDryRun = options.isDryRun
-    rules.cache = options.cache
-    rules.claim = options.claim
+    rules.cache = destination.cache
+    rules.claim = destination.claim
     rules.dropsCutLine = true
-    rules.follows = options.follows
-    guard options.deployment == nil, !options.cache.isOfDeployment else { return rules }
+    rules.follows = pull.follows
+    guard let records = destination.records else { return rules }
     if options.format != .file {
-      rules.records = PullRecordStore(directory: options.stateDirectory, memory: options.unsavedRecord)
+      rules.records = records
       rules.deletesOtherFiles = options.deletesOtherFiles && !rules.keepsOthers
     }
-    if !options.follows || rules.keepsForeignFiles { rules.attempts = PullAttempts() }
+    if !pull.follows || rules.keepsForeignFiles { rules.attempts = PullAttempts() }
     return rules
   }
 
@@ -282,11 +226,11 @@ struct PullTransfer {
     var plan = try await observer.show(.unmeasured(.comparing)) {
       try await PullPlan.find(
         for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
-        isGuarded: rules.isGuarded, from: client, options.handshake)
+        isGuarded: rules.isGuarded, from: client, pull.handshake)
     }
     var refusal: ClientFailure?
     if rules.isGuarded {
-      do { _ = try await plan.judge(after: nil, replacing: options.deployed) } catch let error
+      do { _ = try await plan.judge(after: nil, replacing: destination.replaced) } catch let error
         as SyncLocalError
       {
         refusal = ClientFailure(error)
@@ -327,13 +271,13 @@ struct PullTransfer {
       traceReport(meter.report)
     }
     AdviceNotice.follow(meter, isSending: false, to: observer, also: traceReport)
-    sync.handshake = created?.settingMode(after: options.handshake) ?? options.handshake
+    sync.handshake = created?.settingMode(after: pull.handshake) ?? pull.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.spool = sink.spool
-    sync.follows = options.follows
+    sync.follows = pull.follows
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(
-      along: route, into: sink, rules, replacing: options.deployed, options: sync, assuming: assumption,
+      along: route, into: sink, rules, replacing: destination.replaced, options: sync, assuming: assumption,
       from: client)
     do {
       var logRefusal: ClientFailure?

@@ -12,7 +12,7 @@ extension [StayingLog] {
       names.append(log.name)
     }
     guard !names.isEmpty else { return nil }
-    let logs = ReleaseFinding.list(Swift.Array(names.prefix(ReleaseFinding.maximumPaths)), of: names.count)
+    let logs = NameList.text(Swift.Array(names.prefix(NameList.maximumPaths)), of: names.count)
     return ClientFailure(
       .refused,
       "nothing was changed, because SQLite would apply \(logs) to the pulled database: \(StayingLog.remedy)")

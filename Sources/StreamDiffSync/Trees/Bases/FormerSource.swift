@@ -55,17 +55,12 @@ struct FormerSource: Sendable {
       throw Fallback.baseOverwritten
     }
     // A directory without any former large file is probably new as well. If not, it only stays out of the patch.
-    let directories = Set(added.flatMap { Self.directories(above: $0.path) })
-      .subtracting(former.flatMap(Self.directories))
+    let directories = Set(added.flatMap { BytePath($0.path).parents })
+      .subtracting(former.flatMap { BytePath($0).parents })
     let inside = source.content.entries.map(\.path).filter {
-      !directories.isDisjoint(with: Self.directories(above: $0))
+      directories.contains($0) || !directories.isDisjoint(with: BytePath($0).parents)
     }
     return source.removing(Set(added.map(\.path) + inside))
-  }
-
-  /// The directories on a path, including the path itself if it is one.
-  private static func directories(above path: [UInt8]) -> [[UInt8]] {
-    path.indices.filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
   }
 
   /// - Parameter isPatchable: selects among the large files.

@@ -79,7 +79,7 @@ final class NextTreeScan: Sendable {
     guard let tree = try? RootedDirectory(opening: location) else { return false }
     var open: (path: ArraySlice<UInt8>, directory: OpenFile) = ([], tree.root)
     for entry in entries where entry.kind == .file {
-      let start = entry.path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0
+      let start = BytePath(entry.path).name.startIndex
       if open.path != entry.path[..<start] {
         guard let parent = try? tree.parent(of: entry.path) else { return false }
         open = (entry.path[..<start], parent.directory)

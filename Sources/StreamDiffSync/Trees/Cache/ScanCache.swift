@@ -36,13 +36,7 @@ public struct ScanCache: Sendable {
   }
 
   /// `STREAMDIFF_CACHE_DIR` (empty: off), or else `streamdiff/scans` in the user's cache directory.
-  public static var standard: ScanCache {
-    func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
-    if let chosen = variable("STREAMDIFF_CACHE_DIR") {
-      return ScanCache(directory: chosen.isEmpty ? nil : chosen)
-    }
-    return ScanCache(directory: UserDirectory.cache.path(home: variable("HOME")).map { $0 + "/scans" })
-  }
+  public static var standard: ScanCache { ScanCache(directory: UserDirectory.scans) }
 }
 
 /// The cache of one directory tree. All failures are ignored, because they only cost time. The file has a checksum, so it

@@ -59,9 +59,7 @@ public struct DirectoryAudit {
     while let last = directories.last, !path.starts(with: last) { directories.removeLast() }
     while let last = files.last, !path.starts(with: last) { files.removeLast() }
     let name = DirectoryKey.isDirectory(path) ? path.dropLast() : path[...]
-    if let slash = name.lastIndex(of: UInt8(ascii: "/")),
-      directories.last?.elementsEqual(path[...slash]) != true
-    {
+    if case let parent = BytePath(path).parent, !parent.isEmpty, directories.last != parent {
       fault(path, "its directory has no record")
     }
     if DirectoryKey.isDirectory(path) {

@@ -49,7 +49,7 @@ extension RootedDirectory {
   /// The other user whose entry, or whose directory above it, explains that a call was denied.
   func foreignOwner(of path: [UInt8], after error: FileError) -> String? {
     guard [EPERM, EACCES].contains(error.errorNumber) else { return nil }
-    let owners = [path, DirectoryKey.directory(of: path)].compactMap { try? status(of: $0).st_uid }
+    let owners = [path, BytePath(path).parent].compactMap { try? status(of: $0).st_uid }
     return owners.first { $0 != geteuid() }.map(UserName.of)
   }
 

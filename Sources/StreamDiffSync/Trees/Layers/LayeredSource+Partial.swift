@@ -20,7 +20,7 @@ extension LayeredSource {
     }
     // A directory precedes what it holds.
     for path in added {
-      let parent = DirectoryKey.directory(of: path)
+      let parent = BytePath(path).parent
       let rival = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path + [UInt8(ascii: "/")]
       if try exists(rival) || !parent.isEmpty && !exists(parent) { omitted.insert(path) }
     }

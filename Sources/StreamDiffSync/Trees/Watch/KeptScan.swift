@@ -90,8 +90,7 @@ private struct PartialWalk: Sendable {
     var starts: [[UInt8]: Bool] = [:]
     for var (name, isDeep) in changed {
       // An entry needs its directory, whose own event may not have arrived yet.
-      while case let parent = DirectoryKey.directory(of: name), !parent.isEmpty, content.entry(parent) == nil
-      {
+      while case let parent = BytePath(name).parent, !parent.isEmpty, content.entry(parent) == nil {
         (name, isDeep) = (DirectoryKey.withoutSlash(parent), true)
       }
       starts[name] = isDeep || starts[name] == true
@@ -109,9 +108,9 @@ private struct PartialWalk: Sendable {
 
   func covers(_ path: [UInt8]) -> Bool {
     if names.contains(path) { return true }
-    var directory = DirectoryKey.directory(of: path)
+    var directory = BytePath(path).parent
     while !directory.isEmpty, !subtrees.contains(directory) {
-      directory = DirectoryKey.directory(of: directory)
+      directory = BytePath(directory).parent
     }
     return !directory.isEmpty
   }

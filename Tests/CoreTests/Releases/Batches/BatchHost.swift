@@ -182,8 +182,9 @@ struct BatchHost {
     machine.offered(.init(candidate ?? channel.named!))
     observe(channel)
     needsRound = false
-    machine.target.tagState = TagState(naming: channel.named, moves: server.moves)
-    if candidate != nil { machine.offeredCandidate() }
+    machine.offeredTarget(
+      tagState: TagState(naming: channel.named, moves: server.moves), isRenumbered: false,
+      isCandidate: candidate != nil)
     if machine.rules.wantsSubstitute { machine.offeredSubstitute(server.fallback) }
     let followed = machine.query.followed.trail?.history.group
     let position = server.position.map {
@@ -197,7 +198,7 @@ struct BatchHost {
       return .failed(.massDeletion, "too many deletions", freeBytes: 0)
     }
     trees.allowsEdits = false
-    if !trees.keptTrees(of: target, in: site).isEmpty { machine.target.keptVersion = target.version }
+    if !trees.keptTrees(of: target, in: site).isEmpty { machine.note(.keptTree(target.version)) }
     return trees.build(target, in: &site)
   }
 

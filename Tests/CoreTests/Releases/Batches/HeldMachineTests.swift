@@ -147,7 +147,7 @@ import Testing
       var machine = DeploymentMachine(hosts[0].machine.settings)
       machine.begin(at: site, now: now)
       machine.offered(SourceOffer(group.named))
-      machine.offeredCandidate()
+      machine.offeredTarget(tagState: nil, isRenumbered: false, isCandidate: true)
       let position = HistoryTrail.Position(copy, index: LogIndex(60), lineage: lineage)
       machine.step(.resolved(hasTarget: true, .server(position, continues: false), freeBytes: 0), now: now)
       #expect((machine.action == .build(forbidsLoss: false)) == isTaken)

@@ -350,7 +350,7 @@ struct DeploymentSimulation {
     if machine.target.isWithdrawn { return .done }
     trees.allowsEdits = false
     if let kept = keptTargets.map(\.value.offer.content.version).min() {
-      machine.target.keptVersion = kept
+      machine.note(.keptTree(kept))
     }
     if let hold = try holdForDatabase(content) { return hold }
     if chance(3) { return .skipped("skipped 1") }

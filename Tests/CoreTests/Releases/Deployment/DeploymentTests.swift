@@ -117,7 +117,7 @@ import Testing
       var machine = DeploymentMachine(follower.machine.settings)
       machine.begin(at: follower.site, now: .zero)
       machine.offered(.init(.init(version: version, root: Self.content(root).root)))
-      machine.target.isRenumbered = isRenumbered
+      machine.offeredTarget(tagState: nil, isRenumbered: isRenumbered, isCandidate: false)
       return machine.target.isKnown(to: machine.live)
     }
     #expect(isKnown(201, root: 1) && isKnown(201, root: 199) && isKnown(7, root: 7, isRenumbered: true))
@@ -242,7 +242,7 @@ import Testing
   func inheritedDeadline() {
     var follower = Follower { ($0.switchDelay, $0.commands) = (.seconds(30), [.check]) }
     follower.round(2, .built(isNew: true), .done, .done)
-    follower.machine.target.overtake()
+    follower.machine.note(.overtaken)
     for _ in 0..<2 { follower.machine.step(.done, now: .seconds(10)) }
     #expect(follower.machine.action == .finish(.withdrawn))
     follower.round(3, at: 10, .built(isNew: true), .commandFailed("exit code 1"))

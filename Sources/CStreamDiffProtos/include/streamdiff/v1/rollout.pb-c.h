@@ -364,7 +364,7 @@ struct  Streamdiff__V1__MachineReport
    */
   Streamdiff__V1__MachineReport__Failure *failure;
   /*
-   * --exec is running, or a pull without --atomic has begun to write another version
+   * --exec is running, or a plain pull has begun to write another version
    */
   protobuf_c_boolean changing;
   /*

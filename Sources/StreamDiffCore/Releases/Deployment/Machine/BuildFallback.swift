@@ -7,7 +7,7 @@
 ///
 /// If no new tree fits, the round switches to the kept one with its added files, and even with edits, which it reports.
 /// Nor can a bad version block the rollback through the deletion guard. A single pull makes these exceptions only with
-/// `--rollback-on-failure`.
+/// a way back after a failed `--exec`.
 struct BuildFallback: Sendable {
   typealias Failure = (cause: FailureCause, detail: String, freeBytes: UInt64)
 
@@ -65,7 +65,7 @@ struct BuildFallback: Sendable {
       return retries.waitForSpace(for: target, at: .held, text, free: free, now: now)
     }
     guard cause == .diskFull, retries.mode == .following, let target else {
-      return retries.fail(target?.content, in: .reuseKeptTree, for: cause, detail)
+      return retries.fail(target?.content, in: .other, for: cause, detail)
     }
     let text = "\(detail); \(target.content.name) waits for more disk space"
     return retries.waitForSpace(for: target, at: .pull, text, free: free, now: now)

@@ -1,6 +1,6 @@
 /// What the reports of a pull need from the machine that decides its steps.
 package protocol PullMachine: Sendable {
-  var action: DeploymentAction { get }
+  var phase: RoundPhase { get }
   /// What the round pulls.
   var offer: SourceOffer? { get }
   /// Whether `retry` was called, and no round has begun since.
@@ -16,12 +16,12 @@ package protocol PullMachine: Sendable {
 
 /// Decides about the rounds of a pull that writes in place. It performs no I/O.
 ///
-///     resolve ─▶ build ─▶ finish
+///     resolving ─▶ transferring ─▶ finished
 package struct CopyMachine: PullMachine {
   /// What a pull has written, and where its server stood.
   package typealias Origin = (content: ReleasedContent, trail: HistoryTrail)
 
-  package private(set) var action: DeploymentAction = .finish(.noTarget(isComplete: true))
+  package private(set) var phase: RoundPhase = .finished(.noTarget(isComplete: true))
   package private(set) var offer: SourceOffer?
   /// What this process has copied last.
   package private(set) var current: SourceOffer?
@@ -64,14 +64,14 @@ package struct CopyMachine: PullMachine {
     retries.noteStep()
     offer = nil
     writing.atStart = writing.now
-    action = .resolve
+    phase = .resolving
   }
 
   /// - Parameter content: `nil` if only a session can tell.
   package mutating func resolved(hasTarget: Bool, _ content: ReleasedContent?) {
     retries.obstacle = nil
     offer = content.map { SourceOffer($0) }
-    action = hasTarget ? .build(forbidsLoss: false) : .finish(.noTarget(isComplete: true))
+    phase = hasTarget ? .transferring : .finished(.noTarget(isComplete: true))
   }
 
   /// Takes what a session has found, before any content travels.
@@ -90,8 +90,8 @@ package struct CopyMachine: PullMachine {
   package mutating func copied(skipped: String?) {
     // The rest of the destination has the source's content, so its history counts in both cases.
     source.accept(hasOrigin: false)
-    if let skipped { return action = .finish(retries.skip(skipped, of: offer?.content)) }
-    action = .finish(.pulled)
+    if let skipped { return phase = .finished(retries.skip(skipped, of: offer?.content)) }
+    phase = .finished(.pulled)
     retries.accept(offer?.content, needsExec: false)
     current = offer
     writing.now = false
@@ -100,14 +100,14 @@ package struct CopyMachine: PullMachine {
 
   package mutating func failed(_ cause: FailureCause, _ detail: String) {
     if RetrySchedule.isHold(cause) { writing.now = writing.atStart }
-    action = .finish(retries.fail(offer?.content, in: action, for: cause, detail))
+    phase = .finished(retries.fail(offer?.content, in: phase, for: cause, detail))
   }
 
-  package mutating func note(_ audit: SiteAudit) { isGone = audit == .gone }
+  package mutating func noteDestination(exists: Bool) { isGone = !exists }
 
   package func describe(in report: inout MachineReport) {
     let running = isGone ? nil : current
-    let drift = isGone ? TreeFindings.drift("the destination is gone", at: current) : nil
+    let drift: MachineReport.Failure? = isGone ? .drift("the destination is gone", at: current) : nil
     report.running = running?.content
     report.isPartial = running?.isPartial ?? false
     report.failure = retries.obstacle ?? retries.failure ?? drift

@@ -1,27 +1,3 @@
-/// Content that a source offers, or has offered.
-package struct SourceOffer: Hashable, Sendable {
-  package var content: ReleasedContent
-  /// Whether the pull leaves some of it out.
-  package var isPartial: Bool
-  package var bytes: UInt64
-
-  package init(_ content: ReleasedContent, isPartial: Bool = false, bytes: UInt64 = 0) {
-    self.content = content
-    self.isPartial = isPartial
-    self.bytes = bytes
-  }
-}
-
-package struct SiteTree: Hashable, Sendable {
-  package let name: String
-  package var offer: SourceOffer
-
-  package init(_ name: String, _ offer: SourceOffer) {
-    self.name = name
-    self.offer = offer
-  }
-}
-
 /// What DEST holds. Other pulls may change it between two rounds.
 package struct SiteState: Hashable, Sendable {
   package var current: SiteTree?
@@ -40,13 +16,6 @@ package enum SiteAudit: Hashable, Sendable {
   case intact(other: SourceOffer?)
   case edited(TreeEdits, other: SourceOffer?)
   case gone
-}
-
-/// Where a source stands in its history.
-package enum SourcePosition: Sendable {
-  /// - Parameter continues: whether the end of the machine's trail is in the server's past.
-  case server(HistoryTrail.Position, continues: Bool)
-  case repository(head: String)
 }
 
 /// The result of a `DeploymentAction`.
@@ -78,6 +47,19 @@ package enum DeploymentEvent: Sendable {
   case failed(FailureCause, String, freeBytes: UInt64)
 }
 
+/// What a driver learns apart from the result of an action.
+package enum DeploymentNews: Sendable {
+  /// Earlier processes have died. That stands like the failure of a download, and rejects nothing.
+  case deaths(MachineReport.Failure)
+  case audit(SiteAudit)
+  /// A kept tree of this version has the target's content.
+  case keptTree(UInt64)
+  /// A source without a tag has newer content.
+  case overtaken
+  case succession(GroupSuccession)
+  case warning(DestinationWarnings.Finding)
+}
+
 /// How a machine returns to the content of its activated tree.
 package enum WayBack: Hashable, Sendable {
   /// Switch to the activated tree if nothing is in doubt, or else link a new tree from it.
@@ -106,7 +88,7 @@ package enum DeploymentAction: Hashable, Sendable {
   case delay(Duration)
   /// Wait while `awaitsTurn` holds, or until `isObsolete` does.
   case awaitTurn
-  /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.
+  /// Read the tag, and pass any answer to `observed`. Without a tag, note `overtaken` if the source has newer content.
   case confirm
   /// Repeat `confirm` on a new connection, because a firewall may have dropped the idle one.
   case confirmAgain
@@ -128,6 +110,16 @@ package enum DeploymentAction: Hashable, Sendable {
   case prepare
   case finish(RoundOutcome)
 
+  var phase: RoundPhase {
+    switch self {
+    case .resolve: .resolving
+    case .build: .transferring
+    case .awaitTurn: .awaitingTurn
+    case .finish(let outcome): .finished(outcome)
+    default: .other
+    }
+  }
+
   var command: AttemptRecord.Command? {
     switch self {
     case .check: .check
@@ -135,16 +127,4 @@ package enum DeploymentAction: Hashable, Sendable {
     default: nil
     }
   }
-}
-
-package enum RoundOutcome: Hashable, Sendable {
-  /// The build has a result.
-  case pulled
-  /// - Parameter isComplete: `false` if the round must be repeated even without a change.
-  case noTarget(isComplete: Bool)
-  /// Begin another round at once.
-  case withdrawn
-  /// The error of the last action that failed is the result.
-  case failed
-  case refused(FailureCause, String)
 }

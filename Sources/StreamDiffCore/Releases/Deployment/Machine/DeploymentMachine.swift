@@ -27,9 +27,9 @@ package struct DeploymentMachine: PullMachine {
   package private(set) var action: Action = .finish(.noTarget(isComplete: true))
   package private(set) var retries: RetrySchedule
   package private(set) var activation: Activation
-  package var target: RoundTarget = RoundTarget()
-  package var warnings: DestinationWarnings = DestinationWarnings()
-  package var source: SourceGuard
+  package private(set) var target: RoundTarget = RoundTarget()
+  package private(set) var warnings: DestinationWarnings = DestinationWarnings()
+  package private(set) var source: SourceGuard
   private var fallback: BuildFallback = BuildFallback()
   private var delay: SwitchDelay
   private var turns: RolloutTurns = RolloutTurns()
@@ -46,6 +46,7 @@ package struct DeploymentMachine: PullMachine {
   // MARK: Outputs
 
   package var live: LiveTree { activation.live }
+  package var phase: RoundPhase { action.phase }
   package var offer: Offer? { target.offer }
   package var isRetryRequested: Bool { retries.isRequested }
   package var switchTime: Duration? { if case .delay = action { delay.end } else { nil } }
@@ -56,46 +57,8 @@ package struct DeploymentMachine: PullMachine {
     TurnRules(turns: turns, live: live, target: target, retries: retries, source: source, action: action)
   }
 
-  package var site: SiteState {
-    var site = SiteState()
-    live.write(into: &site)
-    source.write(into: &site)
-    return site
-  }
-
-  package var query: SourceQuery {
-    var query = source.query(running: live.content)
-    query.candidate = { candidate(in: $0) }
-    return query
-  }
-
-  /// What `resolve` has to offer in place of the channel's version, when it has read this view.
-  package func candidate(in view: ChannelView) -> VersionLog.Version? {
-    var informed = self
-    informed.observed(channel: view)
-    guard let wanted = informed.rules.wantedCandidate, let root = wanted.root else { return nil }
-    return VersionLog.Version(number: wanted.version, root: root)
-  }
-
   /// Whether the running build or delay has lost its purpose.
   package var isObsolete: Bool { target.isWithdrawn || mustGiveWay }
-
-  /// How long `action` may take before the driver stops it, and answers `overdue`.
-  package var timeLimit: Duration? { activation.timeLimit(of: action, for: target.content) }
-
-  /// Whether the target is a return to an earlier tree. What the live version has done to DEST must not block that.
-  package var isReturning: Bool {
-    settings.recovers && live.current.map(source.allowsReturn) == true && target.hasEarlierTree(than: live)
-  }
-
-  /// The tree that `DEST/.streamdiff-previous` must name from the switch that `action` asks for; `nil` to remove that link.
-  package var previousTreeAfterSwitch: String? { action == .switchTree ? target.previousTree(live) : nil }
-
-  /// Whether a round that has failed for lack of disk space is worth repeating.
-  package func hasGainedSpace(freeBytes: UInt64, now: Duration) -> Bool {
-    guard case .finish(.refused(.diskFull, _)) = action else { return false }
-    return retries.hasGainedSpace(for: target.content, free: freeBytes, now: now)
-  }
 
   package func describe(in report: inout MachineReport) {
     DeploymentReport(activation: activation, rules: rules).describe(in: &report)
@@ -115,8 +78,11 @@ package struct DeploymentMachine: PullMachine {
     }
   }
 
-  /// Notes that the target which `resolve` has offered is a rollout's candidate.
-  package mutating func offeredCandidate() {
+  /// Takes what `resolve` has found out about the target that it has offered. `RoundTarget` describes the parameters.
+  package mutating func offeredTarget(tagState: TagState?, isRenumbered: Bool, isCandidate: Bool) {
+    target.tagState = tagState
+    target.isRenumbered = isRenumbered
+    guard isCandidate else { return }
     target.isCandidate = true
     turns.join(target.content)
     target.withdrawIfDropped(from: turns.channel)
@@ -156,10 +122,16 @@ package struct DeploymentMachine: PullMachine {
     activation.live.service.noteStartCheck(failure, began: began, now: now)
   }
 
-  /// Takes the failure of earlier processes that have died. It stands like that of a download, and rejects nothing.
-  package mutating func noteDeaths(_ failure: MachineReport.Failure) { retries.failure = failure }
-
-  package mutating func note(_ audit: SiteAudit) { activation.findings.audit = audit }
+  package mutating func note(_ news: DeploymentNews) {
+    switch news {
+    case .deaths(let failure): retries.failure = failure
+    case .audit(let audit): activation.findings.audit = audit
+    case .keptTree(let version): target.keptVersion = version
+    case .overtaken: target.isOvertaken = true
+    case .succession(let known): source.succession = known
+    case .warning(let finding): warnings.note(finding)
+    }
+  }
 
   /// Notes that the pull is told to stop, so that a running command does not count as a start without a result.
   package mutating func stop() {
@@ -423,7 +395,7 @@ package struct DeploymentMachine: PullMachine {
 
   private mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {
     guard settings.isUnattended, cause == .massDeletion || cause == .deletionGuard else {
-      return .finish(retries.fail(target.content, in: action, for: cause, detail))
+      return .finish(retries.fail(target.content, in: phase, for: cause, detail))
     }
     if cause == .massDeletion { source.holdForDeletions(at: target.content, detail) }
     let text = "\(detail); \(settings.deletionAdvice)"

@@ -7,10 +7,6 @@ struct TreeFindings: Sendable {
   /// The edits for which the latest rollback had to pull its version again.
   var repairedEdits: TreeEdits?
 
-  static func drift(_ problem: String, at offer: SourceOffer?) -> MachineReport.Failure {
-    .init(.pull, at: offer?.content, fitting: "\(problem); restart this command, or deploy another version")
-  }
-
   /// What DEST holds by the latest audit.
   func audited(_ live: LiveTree) -> (running: SourceOffer?, drift: MachineReport.Failure?) {
     let (own, link) = (live.current?.offer, live.settings.link)
@@ -18,8 +14,8 @@ struct TreeFindings: Sendable {
     case .intact(let other): return (other ?? own, nil)
     case .edited(let edits, let other):
       let problem = "files in \(link) were edited or removed (\(edits.advice))"
-      return (other ?? own, Self.drift(problem, at: other ?? own))
-    case .gone: return (nil, Self.drift("\(link) or its tree is gone", at: own))
+      return (other ?? own, .drift(problem, at: other ?? own))
+    case .gone: return (nil, .drift("\(link) or its tree is gone", at: own))
     }
   }
 }

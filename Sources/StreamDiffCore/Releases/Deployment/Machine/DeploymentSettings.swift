@@ -1,5 +1,3 @@
-package enum PullMode: Sendable { case single, following }
-
 /// The choices of a `DeploymentMachine`, which stay the same for all its rounds.
 package struct DeploymentSettings: Sendable {
   package enum Source: Equatable, Sendable {

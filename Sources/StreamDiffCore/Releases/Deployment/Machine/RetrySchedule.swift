@@ -142,11 +142,11 @@ package struct RetrySchedule: Sendable {
 
   /// Notes an error of the source or of the disk.
   mutating func fail(
-    _ content: ReleasedContent?, in action: DeploymentAction, for cause: FailureCause, _ detail: String
+    _ content: ReleasedContent?, in phase: RoundPhase, for cause: FailureCause, _ detail: String
   ) -> RoundOutcome {
     guard isReported(cause, hasTarget: content != nil) else { return .failed }
     let noted = Failure(Self.isHold(cause) ? .held : .pull, at: content, fitting: detail)
-    if action == .resolve { obstacle = noted } else { failure = noted }
+    if phase == .resolving { obstacle = noted } else { failure = noted }
     return .failed
   }
 

@@ -1,18 +1,3 @@
-/// What a channel names at one moment, with its rollout in batches.
-package struct ChannelView: Hashable, Sendable {
-  package let named: MachineReport.Content?
-  /// `nil` unless machines have to wait for their turns.
-  package let rollout: BatchRollout?
-
-  package init(naming named: MachineReport.Content?, rollout: BatchRollout?) {
-    self.named = named
-    self.rollout = rollout?.holdsMachines == true ? rollout?.withoutTexts : nil
-  }
-
-  /// The version to which the machines switch.
-  var goal: MachineReport.Content? { rollout?.candidate ?? named }
-}
-
 /// What a machine remembers of its channel's rollout in batches. `TurnRules` draws the conclusions.
 struct RolloutTurns: Sendable {
   private(set) var channel: ChannelView?

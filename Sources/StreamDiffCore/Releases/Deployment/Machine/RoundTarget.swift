@@ -3,7 +3,7 @@ package struct RoundTarget: Sendable {
   package internal(set) var offer: SourceOffer?
   package private(set) var isWithdrawn: Bool = false
   /// Whether the source has gone on to another version.
-  private(set) var isOvertaken: Bool = false
+  var isOvertaken: Bool = false
   /// Whether the target was a rollout's candidate when the round resolved it.
   var isCandidate: Bool = false
   /// Whether the running version has its number from another history than the target, so that the two have no order.
@@ -12,13 +12,10 @@ package struct RoundTarget: Sendable {
   package var tagState: TagState?
   /// The channel's version, if the target is the last good one before it.
   package private(set) var substituted: ReleasedContent?
-  /// The version of a kept tree that has the target's content. The driver sets it before a build.
+  /// The version of a kept tree that has the target's content.
   package var keptVersion: UInt64?
 
   package var content: ReleasedContent? { offer?.content }
-
-  /// Notes that a source without a tag has newer content.
-  package mutating func overtake() { isOvertaken = true }
 
   mutating func observe(_ tag: TagState, _ live: LiveTree) {
     guard let content else { return }

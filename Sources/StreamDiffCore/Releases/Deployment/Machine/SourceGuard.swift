@@ -43,6 +43,13 @@ package struct SourceGuard: Sendable {
     case accept
   }
 
+  /// A refusal that a later round could not derive again.
+  package struct Hold: Hashable, Sendable {
+    /// What was refused; `nil` for anything but the running content.
+    package let content: MachineReport.Content?
+    package let message: String
+  }
+
   /// What the latest round has made of the server's history.
   enum Finding: Sendable {
     case continued
@@ -70,18 +77,18 @@ package struct SourceGuard: Sendable {
   private let place: String
   private let lossAdvice: String
 
-  private(set) var trail: HistoryTrail?
-  private var head: String?
+  var trail: HistoryTrail?
+  var head: String?
   /// Where the destination's content came from, if there is no trail.
-  private var origin: HistoryTrail?
-  private var hold: DeploymentRecord.Hold?
-  /// See `DeploymentRecord.preserved`.
-  private(set) var preserved: [String] = []
-  /// See `FailureRecord.succession`. The driver adds what its client has learned.
+  var origin: HistoryTrail?
+  var hold: Hold?
+  /// The trees that may hold writes which the source has lost.
+  var preserved: [String] = []
+  /// Which group has superseded which, as far as the pull knows.
   package var succession: GroupSuccession?
   private(set) var finding: Finding = .continued
   /// Where the source stood when the round resolved its target.
-  private var position: SourcePosition?
+  var position: SourcePosition?
   /// Whether this process has taken content from the source. Its watch checks the history from then on.
   private var hasPulled: Bool = false
 
@@ -90,25 +97,6 @@ package struct SourceGuard: Sendable {
     self.place = place
     self.lossAdvice = lossAdvice
     self.origin = origin
-  }
-
-  mutating func load(_ site: SiteState) {
-    trail = site.record.trail
-    head = site.record.head
-    hold = site.record.hold
-    preserved = site.record.preserved
-    succession = site.record.failures.succession
-    origin = site.origin
-    position = nil
-  }
-
-  func write(into site: inout SiteState) {
-    site.record.trail = trail
-    site.record.head = head
-    site.record.hold = hold
-    site.record.preserved = preserved
-    site.record.failures.succession = succession
-    site.origin = origin
   }
 
   /// - Parameter running: `nil` if the destination has nothing to protect.

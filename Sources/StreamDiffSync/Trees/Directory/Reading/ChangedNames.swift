@@ -61,7 +61,7 @@ struct ChangedNames {
   ) -> [UInt8]? {
     for entry in source.content.entries where !entry.path.isEmpty {
       let path = entry.kind == .directory ? Array(entry.path.dropLast()) : entry.path
-      let parent = Array(path.dropLast(DirectoryKey.name(of: path).count))
+      let parent = Array(path.dropLast(BytePath(path).name.count))
       guard let paths = listed[parent] else { continue }
       guard paths.contains(path) else { return path }
       guard entry.kind == .file, recent.contains(parent), let stamp = entry.stamp,

@@ -203,7 +203,7 @@ struct DirectoryWalk {
       // A link that is left out may lead nowhere.
       if tree.isFollowedLink(name, in: parent), try !admits(path, named: name, in: tree) { return nil }
       let status = try status(of: path, named: name, in: parent, of: tree)
-      return try admits(path, named: DirectoryKey.name(of: path), in: tree)
+      return try admits(path, named: BytePath(path).name, in: tree)
         ? entry(path, status, in: tree) : nil
     } catch {
       if error.code != .changed, error.errorNumber != ENOTDIR { try leaveOut(path, because: error) }

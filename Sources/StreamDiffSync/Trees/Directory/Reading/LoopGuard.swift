@@ -36,12 +36,12 @@ struct LoopGuard {
   private mutating func encloses(_ identity: FileStamp.Identity, _ path: [UInt8], in tree: RootedDirectory)
     throws(FileError) -> Bool
   {
-    var parent = DirectoryKey.directory(of: path)
+    var parent = BytePath(path).parent
     while !parent.isEmpty {
       // A walk over a part of the tree has not entered the directories above that part.
       if identities[parent] == nil { identities[parent] = FileStamp(try tree.status(of: parent)).identity }
       if identities[parent] == identity { return true }
-      parent = DirectoryKey.directory(of: parent)
+      parent = BytePath(parent).parent
     }
     if enclosing.isEmpty { findEnclosing(tree.root) }
     return enclosing.contains(identity)

@@ -262,7 +262,7 @@ final class DirectoryWriter {
   /// - Returns: why the path cannot exist beside the other entries; nil where it can.
   func contradiction(of record: DirectoryRecord, at path: [UInt8]) -> String? {
     if path.isEmpty { return nil }
-    let parent = DirectoryKey.directory(of: path)
+    let parent = BytePath(path).parent
     if !parent.isEmpty, reported[parent] == nil {
       return skipped.contains(parent)
         ? "its directory is skipped" : "its directory has no record in the keyspace"
@@ -279,7 +279,7 @@ final class DirectoryWriter {
 
   private func begin(_ path: [UInt8], _ record: DirectoryRecord) throws {
     if reported[path]?.file?.listing != record.content { staged.expect(record.content, at: path) }
-    if !postponed.isEmpty, postponed.contains(DirectoryKey.directory(of: path)) {
+    if !postponed.isEmpty, postponed.contains(BytePath(path).parent) {
       postponed.insert(path)
       return
     }

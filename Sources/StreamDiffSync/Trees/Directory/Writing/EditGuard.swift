@@ -51,7 +51,7 @@ struct EditGuard {
   }
 
   private func isUnread(_ path: [UInt8]) -> Bool {
-    !path.isEmpty && (unread.contains(path) || isUnread(DirectoryKey.directory(of: path)))
+    !path.isEmpty && (unread.contains(path) || isUnread(BytePath(path).parent))
   }
 
   private func isUnchanged(_ entry: DirectoryEntry, _ status: stat) -> Bool {

@@ -61,8 +61,8 @@ struct KeptFiles: Sendable {
   }
 
   private mutating func occupyDirectories(above path: [UInt8]) {
-    var directory = DirectoryKey.directory(of: path)
-    while occupied.insert(directory).inserted { directory = DirectoryKey.directory(of: directory) }
+    var directory = BytePath(path).parent
+    while occupied.insert(directory).inserted { directory = BytePath(directory).parent }
   }
 
   // MARK: Deletions

@@ -132,7 +132,7 @@ final class MetadataWriter {
     do {
       guard let moved = try permissions(of: location) else { return false }
       guard replaces, var replaced = try permissions(of: entry.path) else {
-        if DirectoryKey.directory(of: location) == DirectoryKey.directory(of: entry.path) { return true }
+        if BytePath(location).parent == BytePath(entry.path).parent { return true }
         let new = try permissionsOfNewFile(beside: entry.path)
         return (new.owner, new.group) == (moved.owner, moved.group)
           && new.accessList?.encoded(mode: 0) == moved.accessList?.encoded(mode: 0)
@@ -146,7 +146,7 @@ final class MetadataWriter {
 
   /// Tries a new file, once for each run of paths in one directory.
   private func permissionsOfNewFile(beside path: [UInt8]) throws(FileError) -> Permissions {
-    let directory = DirectoryKey.directory(of: path)
+    let directory = BytePath(path).parent
     if let lastProbe, lastProbe.directory == directory { return lastProbe.permissions }
     let probe = try partialFiles.make(beside: path) {
       openat($0, $1, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
@@ -204,7 +204,7 @@ final class MetadataWriter {
       return mknodat(parent, name, type | 0o600, dev_t(special?.device ?? 0))
     }.number
     guard record.attributes != nil else { return number }
-    let file = try tree.handle(DirectoryKey.directory(of: path) + TemporaryName.make(number))
+    let file = try tree.handle(BytePath(path).parent + TemporaryName.make(number))
     let status = try file.status(path: tree.display(path))
     guard status.st_mode & S_IFMT == type, status.st_nlink == 1 else { throw tree.changed(path) }
     try restore(record, of: path, on: file)

@@ -42,10 +42,7 @@ struct PartialFile: Sendable {
   var presentBytes: Int { zip(layout.pieces, present).reduce(0) { $0 + ($1.1 ? $1.0.length : 0) } }
   var entry: PullJournal.Entry { PullJournal.Entry(path: path, temporary: temporary, pieces: items) }
 
-  var temporaryPath: [UInt8] {
-    let directory = path.lastIndex(of: UInt8(ascii: "/")).map { path[...$0] } ?? []
-    return Array(directory) + TemporaryName.make(temporary)
-  }
+  var temporaryPath: [UInt8] { BytePath(path).parent + TemporaryName.make(temporary) }
 
   /// Finds a piece with this digest that is present.
   func piece(_ digest: Digest) -> FileContent.Piece? {

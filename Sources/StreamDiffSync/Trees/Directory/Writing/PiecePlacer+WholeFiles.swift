@@ -28,7 +28,7 @@ extension PiecePlacer {
     /// Whether it gets its own name instead of that one.
     let isNamed: Bool
 
-    var name: [UInt8] { isNamed ? Array(DirectoryKey.name(of: path)) : TemporaryName.make(temporary) }
+    var name: [UInt8] { isNamed ? Array(BytePath(path).name) : TemporaryName.make(temporary) }
 
     /// Blocks.
     /// - Parameter tree: the destination's path, for errors.

@@ -45,7 +45,7 @@ final class PlacedFiles {
     let neighbour: [UInt8]
     var content: PlacedContent = PlacedContent()
 
-    var temporaryPath: [UInt8] { DirectoryKey.directory(of: neighbour) + TemporaryName.make(temporary) }
+    var temporaryPath: [UInt8] { BytePath(neighbour).parent + TemporaryName.make(temporary) }
   }
 
   private let disk: WritableTree
@@ -79,7 +79,7 @@ final class PlacedFiles {
   func create(_ path: [UInt8]) throws(FileError) -> (file: OpenFile, temporary: UInt64) {
     remove(path)
     var neighbour = path
-    while (try? disk.tree.parent(of: neighbour)) == nil { neighbour = DirectoryKey.directory(of: neighbour) }
+    while (try? disk.tree.parent(of: neighbour)) == nil { neighbour = BytePath(neighbour).parent }
     let (temporary, file) = try names.makeFile(beside: neighbour)
     files[path] = File(temporary: temporary, neighbour: neighbour)
     return (file, temporary)

@@ -90,7 +90,7 @@ struct RemovalGuard {
   private static func countRenamed(_ removed: [DirectoryEntry], as written: [[UInt8]: DirectoryEntry]) -> Int
   {
     func key(of entry: DirectoryEntry) -> Int {
-      entry.contentKey ?? DirectoryKey.name(of: entry.path).hashValue
+      entry.contentKey ?? BytePath(entry.path).name.hashValue
     }
     var newNames: [Int: Int] = [:]
     for entry in written.values { newNames[key(of: entry), default: 0] += 1 }

@@ -118,7 +118,7 @@ struct RoundCommit {
     let setbacks = staged.setbacks.count
     let predecessors = staged.predecessors[path] ?? []
     if let obstacle = try staged.name(path, in: result) {
-      let name = if case .sameName(let other) = obstacle { other } else { Array(DirectoryKey.name(of: path)) }
+      let name = if case .sameName(let other) = obstacle { other } else { Array(BytePath(path).name) }
       guard let removal = staged.removal(named: name, beside: path) else {
         return staged.skip(path, obstacle.reason)
       }
@@ -148,8 +148,8 @@ struct RoundCommit {
   private mutating func removeDirectories() throws(FileError) {
     var occupied: Set<[UInt8]> = []
     for path in waiting.values.joined() {
-      var directory = DirectoryKey.directory(of: path)
-      while occupied.insert(directory).inserted { directory = DirectoryKey.directory(of: directory) }
+      var directory = BytePath(path).parent
+      while occupied.insert(directory).inserted { directory = BytePath(directory).parent }
     }
     let directories = staged.removals.keys.filter { DirectoryKey.isDirectory($0) && !occupied.contains($0) }
     // In reverse key order: what a directory holds before the directory.

@@ -89,12 +89,12 @@ final class StagedChanges {
   func location(of path: [UInt8]) -> [UInt8]? {
     guard let file = files[path], !file.isNamed else { return path }
     guard case .temporary(let number) = file.source else { return nil }
-    return DirectoryKey.directory(of: path) + TemporaryName.make(number)
+    return BytePath(path).parent + TemporaryName.make(number)
   }
 
   /// The path of the entry `name` in the directory of `path`, if it is still to be removed.
   func removal(named name: [UInt8], beside path: [UInt8]) -> [UInt8]? {
-    let other = DirectoryKey.directory(of: path) + name
+    let other = BytePath(path).parent + name
     return [other, other + [UInt8(ascii: "/")]].first { removals[$0] != nil }
   }
 
@@ -299,9 +299,9 @@ final class StagedChanges {
   private func addSpareName(to old: DirectoryEntry) throws(FileError) {
     guard let key = old.contentKey else { return }
     if let spare = spares[key] { return originals.spareNames.note(old.path, hasContentOf: spare.path) }
-    var directory = DirectoryKey.directory(of: old.path)
-    while removals[directory] != nil { directory = DirectoryKey.directory(of: directory) }
-    if directory != DirectoryKey.directory(of: old.path) {
+    var directory = BytePath(old.path).parent
+    while removals[directory] != nil { directory = BytePath(directory).parent }
+    if directory != BytePath(old.path).parent {
       directory += SpareName.random() + [UInt8(ascii: "/")]
       _ = try disk.makeDirectory(directory, isNew: true)
       spareDirectories.insert(directory)
@@ -314,7 +314,7 @@ final class StagedChanges {
 
   /// Moves spare names out of the directories that a later connection has found deleted.
   func evacuateSpares() throws(FileError) {
-    for (key, spare) in spares where removals[DirectoryKey.directory(of: spare.path)] != nil {
+    for (key, spare) in spares where removals[BytePath(spare.path).parent] != nil {
       spares[key] = nil
       try addSpareName(to: spare)
       try disk.remove(spare.path)
@@ -327,7 +327,7 @@ final class StagedChanges {
       do throws(FileError) {
         try disk.remove(spare.path)
         spares[key] = nil
-        if let directory = spareDirectories.remove(DirectoryKey.directory(of: spare.path)) {
+        if let directory = spareDirectories.remove(BytePath(spare.path).parent) {
           try disk.remove(directory)
         }
       } catch {

@@ -243,7 +243,7 @@ final class WritableTree {
   /// Gives the file at `path` the further name `spare`. On a file system without hard links it loses its old name.
   func addName(_ spare: [UInt8], to path: [UInt8]) throws(FileError) {
     let (directory, name) = try parent(of: path)
-    _ = try make(beside: spare, named: Array(DirectoryKey.name(of: spare))) { parent, new in
+    _ = try make(beside: spare, named: Array(BytePath(spare).name)) { parent, new in
       changingNames(of: name, in: directory) { old in
         linkat(directory.descriptor, old, parent, new, 0) == 0
           ? 0 : renameat(directory.descriptor, old, parent, new)
@@ -282,7 +282,7 @@ final class WritableTree {
   /// `sharedGroup`.
   private func lendGroup(to path: [UInt8]) {
     guard let sharedGroup else { return }
-    let directory = DirectoryKey.directory(of: path)
+    let directory = BytePath(path).parent
     guard !directory.isEmpty, !opened.contains(directory), let parent = try? tree.parent(of: path).directory,
       let status = try? parent.status(path: ""), status.st_gid == sharedGroup, status.st_mode & S_ISGID == 0
     else { return }
@@ -298,12 +298,12 @@ final class WritableTree {
     do {
       try body()
     } catch {
-      let trimmed = DirectoryKey.isDirectory(path) ? path.dropLast() : path[...]
-      guard error.errorNumber == EACCES, let slash = trimmed.lastIndex(of: UInt8(ascii: "/")),
+      let directory: [UInt8] = BytePath(path).parent
+      guard error.errorNumber == EACCES, !directory.isEmpty,
         let (parent, _) = try? tree.parent(of: path),
         fchmod(parent.descriptor, sharedGroup == nil ? 0o700 : 0o700 | S_ISGID) == 0
       else { throw error }
-      opened.insert(Array(path[...slash]))
+      opened.insert(directory)
       try body()
     }
   }
@@ -339,7 +339,7 @@ extension FileError {
   func concernsOneEntry(_ path: [UInt8]) -> Bool {
     if code == .incomplete || code == .changed { return true }
     // The root directory may not be written.
-    if errorNumber == EACCES, DirectoryKey.directory(of: path).isEmpty { return false }
+    if errorNumber == EACCES, BytePath(path).parent.isEmpty { return false }
     return errorNumber != 0 && !Self.diskErrors.contains(errorNumber)
   }
 }
