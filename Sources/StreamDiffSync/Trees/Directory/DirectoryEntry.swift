@@ -375,3 +375,17 @@ struct FileContent: Sendable {
     }
   }
 }
+
+extension [DirectoryEntry] {
+  /// Points every further name of an inode to its first one. The entries must be in key order.
+  func markingHardLinks() -> [DirectoryEntry] {
+    var entries = self
+    var first: [FileStamp: [UInt8]] = [:]
+    for index in indices where self[index].attributes != nil && self[index].kind != .directory {
+      guard let stamp = self[index].stamp, stamp.links > 1 else { continue }
+      entries[index].attributes?.firstName = first[stamp]
+      if first[stamp] == nil { first[stamp] = self[index].path }
+    }
+    return entries
+  }
+}

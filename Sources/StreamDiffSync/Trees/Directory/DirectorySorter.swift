@@ -1,15 +1,5 @@
 public import StreamDiffCore
 
-extension DirectorySource {
-  public func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
-    guard let file = location.file, !rules.replacesPredecessor else {
-      return DirectorySorter(self, rules) { content.entry($0)?.outwardTarget != nil }
-    }
-    return SingleFileSorter(self, named: file.name, rules)
-  }
-
-}
-
 /// Puts the operations on a directory into an order in which a session that breaks off anywhere leaves every file at
 /// the receiver as it was or as it is to be:
 ///
@@ -236,5 +226,12 @@ private struct TakenNames {
     }
     newDirectory = Array(path)
     return Released(record: record, replaces: true)
+  }
+}
+
+extension SyncSource {
+  /// The sorter of a source that may hold either kind of keyspace.
+  package func sorter(of kind: KeyspaceKind, _ rules: PlanRules) -> any OperationSorter {
+    if kind == .directory { DirectorySorter(self, rules) } else { EntrySorter(rules) }
   }
 }

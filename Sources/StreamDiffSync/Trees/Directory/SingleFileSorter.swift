@@ -1,4 +1,4 @@
-import StreamDiffCore
+public import StreamDiffCore
 
 /// Sorts the operations of `push --file`. One file says nothing about the others in the keyspace, so a guarded push
 /// refuses to delete any of them, however few.
@@ -28,4 +28,13 @@ struct SingleFileSorter: OperationSorter {
   }
 
   mutating func finish() -> SortedOperations { sorter.finish() }
+}
+
+extension DirectorySource {
+  public func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    guard let file = location.file, !rules.replacesPredecessor else {
+      return DirectorySorter(self, rules) { content.entry($0)?.outwardTarget != nil }
+    }
+    return SingleFileSorter(self, named: file.name, rules)
+  }
 }

@@ -165,10 +165,3 @@ final class ExportSource: BackupContent, DeltaBase {
     !exclusions.isEmpty && exclusions.contains(kind == .directory ? DirectoryKey.path(of: key) : key[...])
   }
 }
-
-extension SyncSource {
-  /// The sorter of a source that may hold either kind of keyspace.
-  package func sorter(of kind: KeyspaceKind, _ rules: PlanRules) -> any OperationSorter {
-    if kind == .directory { DirectorySorter(self, rules) } else { EntrySorter(rules) }
-  }
-}
