@@ -13,6 +13,9 @@ let strict: [SwiftSetting] = [
   .treatAllWarnings(as: warningLevel),
 ]
 
+/// Tests import their shared helpers with `@testable`, also in an optimized build.
+let support: [SwiftSetting] = strict + [.unsafeFlags(["-enable-testing"])]
+
 /// A module map over a library that Debian packages.
 func system(_ name: String, _ pkgConfig: String, _ package: String) -> Target {
   .systemLibrary(name: name, pkgConfig: pkgConfig, providers: [.apt([package])])
@@ -96,7 +99,7 @@ let package = Package(
       ],
       swiftSettings: strict),
     .target(
-      name: "StreamDiffSync",
+      name: "StreamDiffSession",
       dependencies: [
         "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "CLinux",
         .product(name: "NIOCore", package: "swift-nio"),
@@ -106,10 +109,15 @@ let package = Package(
         .product(name: "HeapModule", package: "swift-collections"),
       ],
       swiftSettings: strict),
+    .target(name: "StreamDiffFiles", dependencies: ["StreamDiffSession"], swiftSettings: strict),
+    .target(name: "StreamDiffDeploy", dependencies: ["StreamDiffFiles"], swiftSettings: strict),
+    .target(name: "StreamDiffPublish", dependencies: ["StreamDiffFiles"], swiftSettings: strict),
+    .target(
+      name: "StreamDiffSync", dependencies: ["StreamDiffDeploy", "StreamDiffPublish"], swiftSettings: strict),
     .target(
       name: "StreamDiffStores",
       dependencies: [
-        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffSync", "CHiredis",
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffFiles", "CHiredis",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "DequeModule", package: "swift-collections"),
       ],
@@ -117,7 +125,7 @@ let package = Package(
     .target(
       name: "StreamDiffRepository",
       dependencies: [
-        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffSync", "CCurl", "CEVP",
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffPublish", "CCurl", "CEVP",
         "CLinux",
         .product(name: "DequeModule", package: "swift-collections"),
         .product(name: "HeapModule", package: "swift-collections"),
@@ -182,8 +190,23 @@ let package = Package(
     .testTarget(
       name: "FuzzTests", dependencies: ["Fuzzing"], exclude: ["Found"], swiftSettings: strict),
 
+    // What the tests of several modules share. These targets have no tests.
+    .testTarget(name: "CoreSupport", dependencies: ["StreamDiffCore"], swiftSettings: support),
     .testTarget(
-      name: "CoreTests", dependencies: ["StreamDiffCore"],
+      name: "FilesSupport", dependencies: ["Simulator", "StreamDiffFiles"], swiftSettings: support),
+    .testTarget(
+      name: "SessionTests", dependencies: ["CTestWidth", "FilesSupport", "StreamDiffSession"],
+      swiftSettings: strict),
+    .testTarget(
+      name: "FilesTests", dependencies: ["CTestWidth", "CoreSupport", "FilesSupport", "StreamDiffFiles"],
+      swiftSettings: strict),
+    .testTarget(
+      name: "DeployTests", dependencies: ["CoreSupport", "StreamDiffDeploy", "StreamDiffPublish"],
+      swiftSettings: strict),
+    .testTarget(
+      name: "PublishTests", dependencies: ["CoreSupport", "StreamDiffPublish"], swiftSettings: strict),
+    .testTarget(
+      name: "CoreTests", dependencies: ["CoreSupport", "StreamDiffCore"],
       exclude: ["Content/Merkle/golden.txt", "Raft/Transcripts", "Protocol/Sync/Transcripts"],
       swiftSettings: strict),
     .testTarget(
@@ -227,7 +250,7 @@ let package = Package(
     .testTarget(
       name: "ServiceTests",
       dependencies: [
-        "CTestWidth", "ReleasedAPI",
+        "CTestWidth", "ReleasedAPI", "FilesSupport",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore", "StreamDiffSync",
         .product(name: "NIOCore", package: "swift-nio"),
@@ -238,9 +261,10 @@ let package = Package(
   ]
 )
 
-// Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of CoreTests.
+// Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of the state machines.
 let sweepsFully = Context.environment["STREAMDIFF_SWEEPS"] == "full"
-for target in package.targets where target.isTest && !(sweepsFully && target.name == "CoreTests") {
+let sweeping: Set = ["CoreSupport", "CoreTests", "DeployTests", "PublishTests"]
+for target in package.targets where target.isTest && !(sweepsFully && sweeping.contains(target.name)) {
   // A separate job for the module would expand the macros of the tests a second time.
   let flags = ["-Onone", "-no-emit-module-separately-wmo"]
   target.swiftSettings?.append(.unsafeFlags(flags, .when(configuration: .release)))
@@ -292,5 +316,5 @@ if let link = Context.environment["STREAMDIFF_LINK"] {
 
 // SwiftPM builds every test target, whatever the filter. STREAMDIFF_TESTS=CoreTests,WireTests leaves out the others.
 if let selected = Context.environment["STREAMDIFF_TESTS"]?.split(separator: ","), !selected.isEmpty {
-  package.targets.removeAll { $0.isTest && !selected.contains($0.name[...]) }
+  package.targets.removeAll { $0.isTest && $0.name.hasSuffix("Tests") && !selected.contains($0.name[...]) }
 }

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The repository of a NAME, as the verbs use it: its only keyspace is NAME, and its tags are channels.
 extension Catalog {

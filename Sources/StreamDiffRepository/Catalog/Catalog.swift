@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// A repository as one authenticated head shows it. Everything that it returns is tied to that head by hashes.

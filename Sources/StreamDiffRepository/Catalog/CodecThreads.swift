@@ -1,6 +1,6 @@
 import DequeModule
 import Glibc
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// The threads that hash, compress and encrypt objects. Nothing on them blocks on a request.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 import Synchronization
 
 /// Downloads immutable objects and their ranges, and fetches only what earlier downloads have not saved.

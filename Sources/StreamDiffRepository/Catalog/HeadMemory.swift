@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// What identifies a head among all that a repository has had or could have had.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Keeps tables and indexes on the local disk as they are stored, so those of an encrypted repository stay encrypted. A copy

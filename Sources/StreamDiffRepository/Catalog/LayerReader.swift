@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The stored bytes of one pack of an index. A large one waits in a temporary file, so that an index of any size takes
 /// little memory. Calls block.

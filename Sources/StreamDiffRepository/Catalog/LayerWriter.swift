@@ -1,6 +1,6 @@
 import DequeModule
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// A layer that this process has written. Its index is still here, so reading its records takes no request.

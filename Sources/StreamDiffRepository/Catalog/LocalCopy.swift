@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Content on this machine with the root of some stored content, whose values therefore need not be downloaded.

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Where this machine keeps what it knows about repositories.
 package struct LocalState: Hashable, Sendable {

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// The memory in which layers are read.

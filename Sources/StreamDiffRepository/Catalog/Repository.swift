@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// A repository on untrusted storage, with the user's keys. It reads and replaces the head; a `Catalog` does the rest.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 import Synchronization
 
 /// One keyspace of one version. Records come from the indexes on this machine, and values from the storage. Calls that are

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The live entries of a content, sorted by their place in the storage and cut into batches of one request each. The keys
 /// wait in a temporary file. Reading the batches fetches each needed block once, whatever the order of the keys.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Keeps one writer's work from being lost: it resumes an interrupted upload, makes other writers wait during a large one,
 /// and deletes the objects of one that the storage has refused.

@@ -1,6 +1,6 @@
 import Glibc
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Records on this machine which objects a writer has sent for one head, so that its next attempt can use them or delete them.
 /// A lock gives each file to one process. Without a file, only the process remembers. Calls block.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 extension RepositoryHead {
   /// How a user names a version.

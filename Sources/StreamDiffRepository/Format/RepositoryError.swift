@@ -1,5 +1,5 @@
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// A failure that concerns a repository's content or keys. `detail` names the cause and the remedy.
 package struct RepositoryError: Error, Hashable, Sendable, CustomStringConvertible {

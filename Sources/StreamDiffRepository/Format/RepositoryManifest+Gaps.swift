@@ -1,4 +1,4 @@
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Released readers refuse further fields, so the gaps of a backup follow its message, where `repo log` of any release shows
 /// them. No command line can contain the zero byte that begins them.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Counts the bytes that listed versions refer to, but that hold content which none of them has: entries that a later layer
 /// has replaced or deleted, and patches that lead to removed versions.

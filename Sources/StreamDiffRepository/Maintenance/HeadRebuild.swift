@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// A new head for a repository that has lost its own, made from the manifests that the user's keys authenticate. It takes
 /// nothing from a damaged head.

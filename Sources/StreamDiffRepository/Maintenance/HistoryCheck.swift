@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Checks the tagged versions in consecutive backups. It reads a segment once, however many of them share it.
 struct HistoryCheck {

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Signs a repository with another key. It needs only the public half of the present one, which may be lost.
 ///

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 package struct PruneResult: Sendable {
   /// The repository after the prune, or unchanged after a dry run.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Finds all damage in the listed versions of a repository. It reads each object once, however many versions share it, and
 /// always from the storage: a local cache would hide a loss.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The tags of a repository's head, in the form in which a backup holds the channels of one keyspace.
 struct PublishedHistory: Sendable {

@@ -1,4 +1,4 @@
-package import StreamDiffSync
+package import StreamDiffFiles
 
 extension Repository {
   /// The local files and directories that a reader of this repository needs, apart from its keys.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Pulls a keyspace from a repository, with the destinations and guards of a pull from a server.
 ///

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// One version of a repository, as a restore reads it. It reads no patches.
 package struct RepositoryRestoreSource: RestoreSource {

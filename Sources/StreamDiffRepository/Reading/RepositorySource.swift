@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 import Synchronization
 
 /// A keyspace in a repository. A follower polls the head, and needs a round when the keyspace has a new state.

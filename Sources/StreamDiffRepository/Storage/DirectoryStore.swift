@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Keeps each object in a file, so that any web server can publish the directory. Modes follow the umask.

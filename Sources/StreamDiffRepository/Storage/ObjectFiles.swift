@@ -1,7 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// The blocking file operations of a `DirectoryStore`.
 package struct ObjectFiles: Sendable {

@@ -1,5 +1,5 @@
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// A failed request to an object store.
 package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStringConvertible {

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 
 extension RepositoryAddress {
   /// Returns the store at this address, without making a request.

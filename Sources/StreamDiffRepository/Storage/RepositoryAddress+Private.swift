@@ -1,5 +1,5 @@
 import Glibc
-import StreamDiffSync
+import StreamDiffFiles
 
 extension RepositoryAddress {
   /// Takes all rights to a repository's directory from its group and from others. Other storage has its own rules of access.

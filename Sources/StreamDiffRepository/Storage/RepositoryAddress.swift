@@ -1,5 +1,5 @@
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Where a repository is: `s3://BUCKET/PREFIX`, an HTTP or HTTPS URL, or a directory. An address holds no credentials.
 package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {

@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The variables and files that configure a store.
 package struct StorageEnvironment: Sendable {

@@ -1,5 +1,5 @@
 import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 import StreamDiffTransport
 
 /// Runs the rounds of a backup: tries again after outages, reports to the group, and prunes in between.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Stores the tagged versions of one keyspace. It keeps the segments that the latest backup has for a version, and pulls only

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Uploads one keyspace in a round of a backup, with its deadlines and with every tagged version that is whole.
 struct KeyspaceBackup: Sendable {

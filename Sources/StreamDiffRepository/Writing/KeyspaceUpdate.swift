@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Writes the layers and the patch that lead one keyspace from the latest version to the next.
 struct KeyspaceUpdate: Sendable {

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Takes a session's operations, and writes them as a layer over some content. Nothing is durable before the head lists it.

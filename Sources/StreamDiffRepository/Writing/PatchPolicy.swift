@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Decides which changes get a patch beside their layer. A patch is encoded once and fetched by every client, so it gets more
 /// CPU time than a server gives to one.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Writes the listed versions again where they refer to content that none of them has. Their numbers, dates and roots stay.
 /// The next prune deletes the former objects.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffPublish
 import Synchronization
 
 /// The channels of a NAME in its repository, for one release. A channel is a tag, which knows only its previous version.

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Takes pushes in place of a server, and publishes each as a version. Other keyspaces stay as they are.
 package final class RepositoryPush: PushClient {

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// What the push and the moves of one release share: the repository of a NAME, which the first upload creates.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Content that an earlier backup holds, either as a keyspace or as one of its tagged versions.
 ///

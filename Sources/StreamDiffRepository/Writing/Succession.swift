@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Decides whether a new version may follow a repository's latest one. Pruning removes old versions, so a version that does
 /// not continue its predecessor would in time replace the only good copy.

@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Adds versions to a repository, one at a time. Between them it remembers the head, the latest manifest and the trees.

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The versions and channels of one keyspace, as `/api/rollout` lists them.
 struct PublishedHistory: Sendable {

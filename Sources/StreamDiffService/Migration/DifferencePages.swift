@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Lists the keys in which a keyspace and a store's index differ, except those that cannot be carried over: first those
 /// that differ in their values, then those that differ in their deadlines alone.

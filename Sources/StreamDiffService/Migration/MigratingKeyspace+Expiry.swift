@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Redis treats a key as absent from its deadline on, while a group deletes it a little later. A client that has seen the key
 /// absent must not find or refresh it after a switch, so calls that depend on a due key commit its expiry first.

@@ -4,7 +4,7 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffWire
 
 /// What all migrations of one replica use.

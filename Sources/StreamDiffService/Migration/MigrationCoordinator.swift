@@ -2,7 +2,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import Synchronization
 

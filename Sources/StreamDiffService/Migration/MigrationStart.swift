@@ -2,7 +2,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffWire
 
 /// `migrate start`: begins a migration, adds to its plan, changes its store's address, or resumes it.

@@ -3,7 +3,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Repeats clients' reads on both sides, off the request path, and probes random keys when there are too few.

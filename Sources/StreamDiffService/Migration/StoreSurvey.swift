@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 
 /// How a store differs from a keyspace, found without writing to either.
 struct StoreSurvey: CustomStringConvertible {

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffReplica
-import StreamDiffSync
+import StreamDiffFiles
 
 extension Membership {
   /// The host names that the other members expect in this replica's certificate.

@@ -1,6 +1,6 @@
 import NIOCore
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 

@@ -3,7 +3,7 @@ import NIOPosix
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Asks the former members before `--force-new-group` changes anything.

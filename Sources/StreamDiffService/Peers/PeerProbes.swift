@@ -1,5 +1,5 @@
 public import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization

@@ -1,6 +1,6 @@
 import CJemalloc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The program is linked with jemalloc: with glibc's, a group took a quarter fewer writes, since messages,
 /// entries and batches are freed by other threads than those that allocate them.

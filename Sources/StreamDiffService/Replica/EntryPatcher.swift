@@ -1,7 +1,7 @@
 import DequeModule
 import StreamDiffCore
 import StreamDiffReplica
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Encodes the commands of one round of a push as patches for followers, before they are proposed.

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Connects the sessions that encode patches for followers with the connections that send them, and counts both

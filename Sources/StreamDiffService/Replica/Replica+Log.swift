@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The result of a search among applied log entries.
 enum LogSearch<Found: Sendable>: Sendable {

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Writes pieces to the log's packs before Raft gets their entries, so that the log's thread syncs only places.
 extension Replica {

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The state machine refused a command that concerns versions.
 struct VersionFailure: Error, CustomStringConvertible {

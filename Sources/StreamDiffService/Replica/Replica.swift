@@ -3,7 +3,7 @@ public import Logging
 public import StreamDiffCore
 public import StreamDiffReplica
 public import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import Synchronization
 

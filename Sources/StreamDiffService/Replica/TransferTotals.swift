@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Adds up the meters of one kind of session, ended and open, so that the totals rise during a transfer and never fall.

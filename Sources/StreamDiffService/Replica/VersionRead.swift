@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffWire
 
 /// The version that a read asks for in its metadata.

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// The tags of watched keyspaces. All watchers of a keyspace share one read after each change of its versions.

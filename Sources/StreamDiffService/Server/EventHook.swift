@@ -1,6 +1,6 @@
 import Logging
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Runs the event hook for one event at a time, so that a slow or failing command delays nothing else.

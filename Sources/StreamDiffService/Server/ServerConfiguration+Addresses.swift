@@ -1,6 +1,6 @@
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 extension ServerConfiguration {

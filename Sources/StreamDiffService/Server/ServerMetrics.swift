@@ -2,7 +2,7 @@ import CLinux
 import Glibc
 import StreamDiffCore
 import StreamDiffReplica
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 

@@ -1,7 +1,7 @@
 import Logging
 import StreamDiffCore
 import StreamDiffStores
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Gives each replica of a server its `MigrationHost`.

@@ -3,7 +3,7 @@ import Logging
 import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import Synchronization
 

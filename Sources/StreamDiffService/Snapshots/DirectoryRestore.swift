@@ -61,7 +61,7 @@ public enum DirectoryRestore {
   ) async throws(ClientFailure) -> Result {
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
-    var lock: (any FileLock)?
+    var lock: (any StreamDiffStorage.FileLock)?
     defer { withExtendedLifetime(lock) {} }
     do {
       lock = try await FileThreads.run { () throws in try DataDirectory.lockForRestore(path, files) }

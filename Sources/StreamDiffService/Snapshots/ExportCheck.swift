@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Reads everything that an export needs, to find what it has to leave out. A file cannot take back the blocks of a keyspace.
 struct ExportCheck {

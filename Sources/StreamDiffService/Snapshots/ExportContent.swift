@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// What an export holds of a view: everything, unless `ExportCheck` has found damage.
 struct ExportContent: Sendable {

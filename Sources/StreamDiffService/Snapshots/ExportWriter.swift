@@ -1,6 +1,6 @@
 public import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffWire
 
 /// Returns whether an export includes an entry. In a directory keyspace it gets the path, so that files stay complete.

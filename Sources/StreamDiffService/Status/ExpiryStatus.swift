@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The keys with deadlines in a replica's keyspaces, for `status`, the metrics and the page.
 struct ExpiryStatus: Sendable {

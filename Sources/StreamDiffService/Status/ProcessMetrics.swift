@@ -1,7 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The `process_` metrics that Prometheus client libraries export, under their standard names. A figure that `/proc` does
 /// not provide is left out.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Applies one security policy to every connection to a store, also to nodes that a cluster names.

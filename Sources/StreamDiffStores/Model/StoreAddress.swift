@@ -1,4 +1,4 @@
-package import StreamDiffSync
+package import StreamDiffFiles
 import StreamDiffWire
 
 /// `etcd://HOST:PORT[,…]`, `redis://HOST:PORT[,…][/DATABASE]` or `redis+sentinel://HOST:PORT[,…]/SERVICE[/DATABASE]`;

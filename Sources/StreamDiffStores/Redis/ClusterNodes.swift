@@ -1,4 +1,4 @@
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// The primaries and replicas that a Redis Cluster has announced. They lead to the cluster when the nodes in its address
 /// are gone.

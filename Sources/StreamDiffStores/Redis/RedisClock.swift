@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 extension RedisRouter {
   func clock() async throws -> StoreClock {

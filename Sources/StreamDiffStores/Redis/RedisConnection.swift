@@ -1,7 +1,7 @@
 import DequeModule
 import NIOCore
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import Synchronization
 

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Follows each primary with client tracking in broadcast mode, which needs no change to the server's configuration.

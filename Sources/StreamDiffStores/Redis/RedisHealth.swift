@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 extension StoreScope {
   /// Whether a `maxmemory-policy` can evict keys that are copied. The volatile policies evict only keys with a TTL.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Checks that every primary keeps its keys and accepts the commands of a migration.
 struct RedisPreflight {

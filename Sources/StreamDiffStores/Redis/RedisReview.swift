@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 extension RedisConnection {
   /// The other databases that have keys, each as "db2:keys=10".

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Sends each command to the primary of its key, and follows a cluster's redirections.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Asks Sentinels for the primary of a service (Redis documentation, "Sentinel client spec").

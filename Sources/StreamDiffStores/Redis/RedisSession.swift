@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// A migration's hold on a Redis server or cluster.

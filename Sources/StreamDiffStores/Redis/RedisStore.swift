@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The driver for Redis 6.2 and later and for Valkey, standalone or as a cluster.
 struct RedisStore: ExternalStore {

@@ -1,4 +1,4 @@
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// Which primary serves each hash slot (Redis Cluster specification, "Key distribution model").
 /// A standalone server has a single slot.

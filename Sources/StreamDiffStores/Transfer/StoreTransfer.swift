@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 
 /// A store as the source of a push or a verification, or as the destination of a pull.
 ///

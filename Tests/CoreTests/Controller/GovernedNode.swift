@@ -1,4 +1,5 @@
 import StreamDiffCore
+@testable import CoreSupport
 
 /// Simulates, in virtual time, sessions that always have something to send, beside a client that writes.
 struct GovernedNode {

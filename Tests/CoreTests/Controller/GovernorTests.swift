@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct GovernorTests {
   /// A node on which writes take too long whatever is sent, so that its rate is at the minimum.

@@ -1,6 +1,7 @@
 import StreamDiffCore
 import Synchronization
 import Testing
+@testable import CoreSupport
 
 @Suite("Estimates of a link") struct LinkEstimateTests {
   /// A sender at full speed, with an observation every 50 ms and a PING every second. Beside a PING, the kernel's

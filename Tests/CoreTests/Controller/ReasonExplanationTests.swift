@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("The controller's reasons in plain words")
 struct ReasonExplanationTests {

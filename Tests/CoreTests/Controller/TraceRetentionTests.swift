@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Retention of traces") struct TraceRetentionTests {
   private static let limits = TraceRetention.Limits(bytes: 1000, traceBytes: 400, leastBytes: 100)

@@ -1,5 +1,6 @@
 import Foundation
 import StreamDiffCore
+@testable import CoreSupport
 
 /// Simulates a transfer: every 50 ms the controller gets an observation, and its decision applies to the next 50 ms.
 ///

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Negotiation of settings") struct SettingsNegotiationTests {
   private static func own(_ values: [(String, String)]) throws -> AdaptationSettings {

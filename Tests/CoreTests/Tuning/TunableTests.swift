@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Values of tunables") struct TunableTests {
   private static func settings(_ values: [(String, String)]) throws -> AdaptationSettings {

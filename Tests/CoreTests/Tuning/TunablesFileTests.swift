@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("The configuration file") struct TunablesFileTests {
   private static func file(_ text: String) throws -> TunablesFile { try TunablesFile(Array(text.utf8)) }

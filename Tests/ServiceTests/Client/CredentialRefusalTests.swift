@@ -5,6 +5,7 @@ import Simulator
 import StreamDiffCore
 import StreamDiffService
 import Testing
+@testable import FilesSupport
 
 /// A project holds `certs`, with the client's key and the key of its CA.
 @Suite struct CredentialRefusalTests {

@@ -4,6 +4,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite struct FailoverConnectionTests {
   @Test("every operation finds the leader through a replica, also one that is not in the list")

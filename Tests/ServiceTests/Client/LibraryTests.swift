@@ -2,6 +2,7 @@ import Foundation
 import Logging
 import StreamDiffService
 import Testing
+@testable import FilesSupport
 
 /// Uses only the supported API, with its defaults.
 @Suite final class LibraryTests {

@@ -4,6 +4,7 @@ import StreamDiffReplica
 import StreamDiffService
 import StreamDiffStorage
 import Testing
+@testable import FilesSupport
 
 @Suite("The library across a failover")
 struct SurvivorTests {

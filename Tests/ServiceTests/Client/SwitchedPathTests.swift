@@ -5,6 +5,7 @@ import StreamDiffCore
 import StreamDiffService
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 /// A deployment switches `current` from one release to another in the middle of a transfer.
 @Suite final class SwitchedPathTests: Sendable {

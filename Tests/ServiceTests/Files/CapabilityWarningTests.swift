@@ -4,6 +4,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffService
 import Testing
+@testable import FilesSupport
 
 private typealias SetAttribute =
   @convention(c) (UnsafePointer<CChar>, UnsafePointer<CChar>, UnsafeRawPointer, Int, Int32) -> Int32

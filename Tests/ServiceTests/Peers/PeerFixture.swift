@@ -3,6 +3,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 /// A replica's connections to its peers, with a server of its own, and what they told the replica.
 final class PeerFixture: Sendable {

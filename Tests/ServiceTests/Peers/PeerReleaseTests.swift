@@ -1,6 +1,7 @@
 import StreamDiffCore
 import StreamDiffService
 import Testing
+@testable import FilesSupport
 
 @Suite("The release floor on connections between replicas")
 struct PeerReleaseTests {

@@ -1,6 +1,7 @@
 import StreamDiffCore
 import StreamDiffService
 import Testing
+@testable import FilesSupport
 
 @Suite("Connections speak for a replica that waits for its disk")
 struct PeerSpeechTests {

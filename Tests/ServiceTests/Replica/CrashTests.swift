@@ -5,6 +5,7 @@ import StreamDiffService
 import StreamDiffStorage
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 @Suite struct CrashTests {
   /// Progress of the writer: the last number that was acknowledged.

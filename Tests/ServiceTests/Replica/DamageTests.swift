@@ -5,6 +5,7 @@ import StreamDiffReplica
 import StreamDiffService
 import StreamDiffStorage
 import Testing
+@testable import FilesSupport
 
 @Suite("Damage affects only what is damaged")
 struct DamageTests {

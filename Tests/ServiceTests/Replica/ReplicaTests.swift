@@ -5,6 +5,7 @@ import StreamDiffService
 import StreamDiffStorage
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 @Suite struct ReplicaTests {
   @Test("an acknowledged write is visible at once, at the acknowledged index")

@@ -5,6 +5,7 @@ import StreamDiffService
 import StreamDiffStorage
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 /// Back pressure from the server's disk to the client's reader: each stage that cannot go on makes the one before wait.
 @Suite struct BackPressureTests {

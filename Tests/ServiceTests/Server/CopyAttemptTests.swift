@@ -7,6 +7,7 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 /// The end of a member that sends.
 private struct SendingEnd: SyncTransport {

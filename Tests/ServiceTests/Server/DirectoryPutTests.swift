@@ -4,6 +4,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 /// What a server accepts into a directory keyspace.
 @Suite struct DirectoryPutTests {

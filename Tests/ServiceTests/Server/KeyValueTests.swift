@@ -7,6 +7,7 @@ import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite struct KeyValueTests {
   @Test("put, get and delete, each at an index that never falls")

@@ -3,6 +3,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite struct ReportLimitTests {
   private static func report(_ name: String, in keyspace: String, _ client: RPCClient) async throws {

@@ -4,6 +4,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite("Group/Scrub")
 struct ScrubServiceTests {

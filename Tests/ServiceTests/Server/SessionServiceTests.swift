@@ -6,6 +6,7 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 /// Sessions with a server: resumed, superseded, expired.
 @Suite struct SessionServiceTests {

@@ -6,6 +6,7 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 /// Sessions with a server, over sockets.
 @Suite struct SyncServiceTests {

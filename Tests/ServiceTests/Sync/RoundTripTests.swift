@@ -4,6 +4,7 @@ import StreamDiffService
 import StreamDiffTransport
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 @Suite("round trips through a proxy") struct RoundTripTests {
   private static let pool = ReadPool(threads: 2, queued: 64)

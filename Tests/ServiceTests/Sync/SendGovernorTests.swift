@@ -3,6 +3,7 @@ import StreamDiffService
 import StreamDiffTransport
 import Synchronization
 import Testing
+@testable import FilesSupport
 
 @Suite struct SendGovernorTests {
   private static let pool = ReadPool(threads: 2, queued: 64)

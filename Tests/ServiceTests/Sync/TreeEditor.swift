@@ -1,4 +1,5 @@
 import Simulator
+@testable import FilesSupport
 
 /// Makes versions of a small directory tree from a seed. Few names are in use, so that files often take the name of
 /// another file or of a directory.

@@ -2,6 +2,7 @@ import Glibc
 import NIOCore
 import StreamDiffTransport
 import Testing
+@testable import FilesSupport
 
 @Suite("Name resolution")
 struct NameResolverTests {

@@ -6,6 +6,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 /// Checks how a client takes responses that come from something in front of the server.
 @Suite struct ProxyTests {

@@ -3,6 +3,7 @@ import StreamDiffService
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite struct StreamingTests {
   static func echo(_ call: ServerStream) async throws {

@@ -2,6 +2,7 @@ import NIOCore
 import StreamDiffTransport
 import StreamDiffWire
 import Testing
+@testable import FilesSupport
 
 @Suite struct WindowGrowthTests {
   private static let window = 128 << 10

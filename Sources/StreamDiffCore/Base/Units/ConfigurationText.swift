@@ -6,6 +6,11 @@ package enum ConfigurationText {
     package let line: Int
     package let detail: String
 
+    package init(line: Int, detail: String) {
+      self.line = line
+      self.detail = detail
+    }
+
     package var description: String { "line \(line): \(detail)" }
   }
 

@@ -10,6 +10,6 @@ package func shellCommandLine(_ words: [String]) -> String {
 }
 
 /// Whether a shell and systemd both take the text literally, as one word.
-func isPlainWord(_ text: String) -> Bool {
+package func isPlainWord(_ text: String) -> Bool {
   !text.isEmpty && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "/._-:=,@+".contains($0)) }
 }

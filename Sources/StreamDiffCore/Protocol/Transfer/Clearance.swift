@@ -95,7 +95,7 @@ package struct Clearance: Sendable {
   }
 
   /// Whether the transfer needs a new plan for `other`, because counting its removals cannot replace this verdict.
-  func needsRenewal(for other: ChangePlan.Target) -> Bool {
+  package func needsRenewal(for other: ChangePlan.Target) -> Bool {
     (isTrusted || coversAllPaths) && !holds(for: other)
   }
 

@@ -4,11 +4,11 @@ package struct ChannelPosition: Sendable {
   /// `nil` if the channel does not exist.
   package let current: VersionLog.Version?
   /// The keyspace's retained versions, the newest first.
-  let versions: [VersionLog.Version]
+  package let versions: [VersionLog.Version]
   /// The channel's latest moves, the newest first.
   package let moves: [VersionLog.Move]
   package let index: LogIndex
-  let rollout: BatchRollout?
+  package let rollout: BatchRollout?
   /// That of the whole keyspace.
   package let ledger: ReleaseLedger
 
@@ -29,16 +29,16 @@ package struct ChannelPosition: Sendable {
   package var version: UInt64? { current?.number }
   package var hasNoVersions: Bool { versions.isEmpty }
   /// The version that the last move has left.
-  var previous: UInt64? { moves.first?.from }
-  var isAtNewest: Bool { current == versions.first }
+  package var previous: UInt64? { moves.first?.from }
+  package var isAtNewest: Bool { current == versions.first }
   /// For a channel that does not exist, the version of `stable`, unless the newest one has the same content.
-  var stableForNewChannel: VersionLog.Version? {
+  package var stableForNewChannel: VersionLog.Version? {
     guard current == nil, let stable = find(.tag(.stable)), !stable.isUnusable else { return nil }
     return stable.root == versions.first?.root ? nil : stable
   }
   /// Whether another rollback would deploy a withdrawn version again.
-  var isRolledBack: Bool { moves.first?.withdraws ?? false }
-  var marks: [ChannelMark] { ChannelMark.all(of: channel, among: versions.flatMap(\.tags)) }
+  package var isRolledBack: Bool { moves.first?.withdraws ?? false }
+  package var marks: [ChannelMark] { ChannelMark.all(of: channel, among: versions.flatMap(\.tags)) }
 
   /// Lets a move succeed only while the channel names this version.
   package var condition: TagChange.Condition { version.map { .version(VersionNumber($0)) } ?? .absent }
@@ -51,7 +51,7 @@ package struct ChannelPosition: Sendable {
   }
 
   /// Compares the root too, because a keyspace that was dropped gives its numbers to other content.
-  func find(_ version: VersionLog.Version) -> VersionLog.Version? {
+  package func find(_ version: VersionLog.Version) -> VersionLog.Version? {
     versions.first { $0.number == version.number && $0.root == version.root }
   }
 
@@ -63,7 +63,7 @@ package struct ChannelPosition: Sendable {
   }
 
   /// The moves that `earlier` lacks. Moves have no ids, so this aligns the two lists.
-  func moves(since earlier: ChannelPosition) -> [VersionLog.Move] {
+  package func moves(since earlier: ChannelPosition) -> [VersionLog.Move] {
     let added = moves.indices.first { count in
       moves.dropFirst(count) == earlier.moves.prefix(max(0, VersionLimits.movesPerTag - count))
     }
@@ -71,7 +71,7 @@ package struct ChannelPosition: Sendable {
   }
 
   /// Also true if the channel was removed, or was created again at a lower number.
-  func wasRolledBack(since earlier: ChannelPosition) -> Bool {
+  package func wasRolledBack(since earlier: ChannelPosition) -> Bool {
     let hasFallen = (version ?? 0) < (earlier.version ?? 0)
     return hasFallen || moves(since: earlier).contains(where: \.withdraws)
   }
@@ -85,7 +85,7 @@ package struct ChannelPosition: Sendable {
   }
 
   /// The move that has taken this content off the channel; `nil` if none has, or the channel has named it since.
-  func withdrawal(of root: Digest) -> VersionLog.Move? {
+  package func withdrawal(of root: Digest) -> VersionLog.Move? {
     drop(of: root) ?? rollback(of: root)
   }
 
@@ -101,7 +101,7 @@ package struct ChannelPosition: Sendable {
 
   /// All content that the channel must not get again by accident.
   /// - Parameter retryingFailed: leaves out a candidate that the server has dropped.
-  func withdrawals(retryingFailed: Bool) -> [ReleaseLedger.Withdrawal] {
+  package func withdrawals(retryingFailed: Bool) -> [ReleaseLedger.Withdrawal] {
     var roots: [Digest] = ledger.withdrawals.filter { $0.channel == channel }.map(\.root)
     if moves.contains(where: \.withdraws) { roots += versions.map(\.root) }
     if let candidate = rollout?.content.root { roots.append(candidate) }
@@ -156,16 +156,16 @@ package struct ChannelPosition: Sendable {
 
 extension ChannelPosition {
   /// The version of the rollout, while the server retains it.
-  var candidate: VersionLog.Version? {
+  package var candidate: VersionLog.Version? {
     rollout.flatMap { find(.number(VersionNumber($0.content.version))) }
   }
 
   /// Whether the group has dropped a candidate, and all machines have returned. The channel needs attention until it moves, so
   /// a release of its own content, as after a revert, gets a new version.
-  var hasFailedCandidate: Bool { rollout.map { $0.needsPerson && !$0.holdsMachines } ?? false }
+  package var hasFailedCandidate: Bool { rollout.map { $0.needsPerson && !$0.holdsMachines } ?? false }
 
   /// The drop of a candidate with this content, which counts as a rollback until the channel moves.
-  func drop(of root: Digest) -> VersionLog.Move? {
+  package func drop(of root: Digest) -> VersionLog.Move? {
     guard let rollout, rollout.isDropped, rollout.content.root == root, let version else { return nil }
     return rollout.drop(for: version)
   }
@@ -173,7 +173,7 @@ extension ChannelPosition {
 
 extension BatchRollout {
   /// The drop of the candidate as a move to the version that the channel names.
-  func drop(for version: UInt64) -> VersionLog.Move {
+  package func drop(for version: UInt64) -> VersionLog.Move {
     var move = VersionLog.Move(from: content.version, to: version)
     move.isRollback = true
     if let halt, halt.cause == .rollback {

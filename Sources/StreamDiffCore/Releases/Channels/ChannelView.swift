@@ -10,5 +10,5 @@ package struct ChannelView: Hashable, Sendable {
   }
 
   /// The version to which the machines switch.
-  var goal: MachineReport.Content? { rollout?.candidate ?? named }
+  package var goal: MachineReport.Content? { rollout?.candidate ?? named }
 }

@@ -9,9 +9,9 @@ package struct FleetCensus: Sendable {
   /// What the machines that do not vote were running when they last reported.
   private var runningElsewhere: Set<Digest> = []
   /// The labels of the machines that hold the channel's version back.
-  private(set) var holding: [String] = []
+  package private(set) var holding: [String] = []
   /// Those of `holding` that run no earlier version of this history, as after a restore.
-  private(set) var holdingOtherContent: [String] = []
+  package private(set) var holdingOtherContent: [String] = []
 
   /// - Parameters:
   ///   - status: `nil` if the server has not answered. Machines that it only counts are judged by their state.

@@ -14,7 +14,7 @@ package struct HistoryTrail: Hashable, Sendable {
     }
 
     /// The position of a server that offers its rollout's candidate in place of the channel's version.
-    var offeringCandidate: Position {
+    package var offeringCandidate: Position {
       var offered = lineage
       offered.naming = lineage.candidate
       return Position(history, index: index, lineage: offered)
@@ -86,12 +86,12 @@ package struct HistoryTrail: Hashable, Sendable {
   }
 
   /// `history as text | index u64 LE | marks | groups | highest`
-  func encode() -> [UInt8] {
+  package func encode() -> [UInt8] {
     "\(history)".encodedText + [UInt8](littleEndian: index.rawValue)
       + [marks, groups, highest].flatMap(\.encodedMarks)
   }
 
-  init?(reading reader: inout LittleEndianReader) {
+  package init?(reading reader: inout LittleEndianReader) {
     guard let history = reader.text(.u16).flatMap(HistoryID.init), let index = reader.u64(),
       let marks = reader.list(.u16, { $0.u64() }),
       let groups = reader.list(.u16, { $0.u64() }), let highest = reader.list(.u16, { $0.u64() }),

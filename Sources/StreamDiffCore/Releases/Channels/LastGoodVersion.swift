@@ -17,7 +17,7 @@ package struct RollbackTarget: Hashable, Sendable {
 extension ChannelPosition {
   /// The channel's own version if that is good, or nothing speaks for another.
   /// - Returns: `nil` if every known version has failed.
-  func lastGood(by census: FleetCensus) -> VersionLog.Version? {
+  package func lastGood(by census: FleetCensus) -> VersionLog.Version? {
     guard let current else { return nil }
     if census.mostAreUnhealthy(on: current) { return good(before: current, census) ?? current }
     if census.mostRun(current) { return current }

@@ -1,7 +1,7 @@
 /// What a source says about a tag while a round deploys the version that the tag had named.
 package struct TagState: Hashable, Sendable {
   /// `nil` if the tag is missing.
-  let named: MachineReport.Content?
+  package let named: MachineReport.Content?
   private let moves: [VersionLog.Move]
   private let hasAllMoves: Bool
 

@@ -31,7 +31,7 @@ extension ChannelPosition {
   }
 
   /// The size of the batches in which the channel's machines should switch; `nil` for all at once.
-  func pace(by status: RolloutStatus?, after requested: BatchSize?) -> BatchSize? {
+  package func pace(by status: RolloutStatus?, after requested: BatchSize?) -> BatchSize? {
     if let size = requested ?? rollout?.policy.size, size != .all { return size }
     // A finished rollout leaves no record of its size.
     return status?.pacedChannels.contains(channel.description) == true ? .machines(1) : nil

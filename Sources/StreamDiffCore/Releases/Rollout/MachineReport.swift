@@ -150,7 +150,7 @@ package struct MachineReport: Hashable, Sendable {
     isExecuted || isHealthy != nil || isChanging || failure != nil || running == nil
   }
   /// Whether `--exec` or the first health check has failed on the live tree, and is not running again.
-  var hasFailedStart: Bool { failure?.stage == .exec && !isExecuted && !isChanging }
+  package var hasFailedStart: Bool { failure?.stage == .exec && !isExecuted && !isChanging }
   /// Whether the service has started on the live tree. It may have become unhealthy since.
   package var hasStartedService: Bool { running != nil && !isChanging && !hasFailedStart }
   package var isServing: Bool { hasStartedService && isHealthy != false && failingCheck == nil }

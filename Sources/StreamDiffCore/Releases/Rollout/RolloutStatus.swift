@@ -209,7 +209,9 @@ package struct RolloutStatus: Hashable, Sendable {
   package var isComplete: Bool { members.allSatisfy { $0.gap == nil } }
 
   /// As `isComplete`, but a member that has just started counts with the reports that it has saved.
-  var hasAllSavedReports: Bool { members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered } }
+  package var hasAllSavedReports: Bool {
+    members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered }
+  }
 
   /// Why the list is incomplete or out of date, unless a member has only just started.
   var lastingGap: String? {

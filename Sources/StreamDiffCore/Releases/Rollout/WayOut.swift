@@ -21,7 +21,7 @@ package struct WayOut: Hashable, Sendable {
   /// The version that the channel names afterwards, if the command chooses one.
   package let destination: UInt64?
 
-  init(_ effect: String, _ command: Command, destination: UInt64? = nil) {
+  package init(_ effect: String, _ command: Command, destination: UInt64? = nil) {
     self.effect = effect
     self.command = command
     self.destination = destination

@@ -33,7 +33,7 @@ public struct VersionLog: Hashable, Sendable {
     }
 
     /// Whether a release of the same content can do without a new version.
-    var standsForItsRoot: Bool { !hasUnfinishedPush && !isUnusable }
+    package var standsForItsRoot: Bool { !hasUnfinishedPush && !isUnusable }
 
     /// The name that selects this version, such as `v12`.
     public var name: String { "v\(number)" }

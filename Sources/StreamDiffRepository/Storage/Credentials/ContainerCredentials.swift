@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Asks the agent of an ECS task or of EKS Pod Identity for credentials. Its address and its token are secrets, so no error
 /// quotes them.

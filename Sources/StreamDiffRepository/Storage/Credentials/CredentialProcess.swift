@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import Synchronization
 

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Credentials that a program or a service has issued.
 package struct IssuedCredentials: Equatable, Sendable {

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Exchanges the token in a file for the credentials of a role, with AssumeRoleWithWebIdentity of STS.
 package struct WebIdentity: Equatable, Sendable {

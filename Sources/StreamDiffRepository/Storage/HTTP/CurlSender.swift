@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Sends requests with libcurl, on threads of its own.

@@ -1,6 +1,6 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// The headers that a private web server demands, as lines of `Name: value`. They are secrets, so no message quotes them.
 ///

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffFiles
 import Synchronization
 
 /// Adds the headers of a file to the requests for one origin. It follows redirects itself, because libcurl would send

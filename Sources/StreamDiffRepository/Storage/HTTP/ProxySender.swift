@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Chooses the proxy of each request. It follows redirects itself, because the next server may need another proxy, or none.
 struct ProxySender: HTTPSender {

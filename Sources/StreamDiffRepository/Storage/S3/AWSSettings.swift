@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 package struct AWSCredentials: Equatable, Sendable, CustomStringConvertible {
   package let accessKey: String

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 extension ListingPage {
   /// Reads a response to ListObjectsV2. Keys outside `keyPrefix` and the markers of folders are left out.

@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Puts the streams that carry bulk data outside a session under the server's governors, and their connections under its

@@ -1,7 +1,7 @@
 import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization

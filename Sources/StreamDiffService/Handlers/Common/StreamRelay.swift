@@ -1,5 +1,5 @@
 import NIOCore
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffSync
+package import StreamDiffFiles
 import StreamDiffWire
 
 /// Reads a version of a backup as the service `Files` reads a keyspace.

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffWire
 
 /// A directory keyspace in one view, read as files. Its methods block, and each does a bounded amount of work.

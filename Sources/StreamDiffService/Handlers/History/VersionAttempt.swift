@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Keeps a repeated change of versions from undoing what others did after its first attempt.

@@ -2,7 +2,7 @@ import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 import StreamDiffWire
 

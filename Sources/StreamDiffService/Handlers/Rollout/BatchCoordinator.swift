@@ -2,7 +2,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
-import StreamDiffSync
+import StreamDiffFiles
 import StreamDiffTransport
 
 /// Advances the rollouts in batches while this replica leads: it surveys the reports, and proposes what a `BatchPlanner` decides.

@@ -1,7 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffFiles
 
 /// Tells one thread whether the rest of its process is idle.
 final class SpareTime {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct BackoffTests {
   @Test("delays double up to the limit, which then repeats")

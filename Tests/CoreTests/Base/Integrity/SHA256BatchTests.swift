@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct SHA256BatchTests {
   /// The kinds of lanes that this processor has, by the kernel's account.

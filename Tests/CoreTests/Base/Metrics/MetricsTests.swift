@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 struct MetricsTests {
   @Test("a family's samples stay together, with escaped labels and no duplicates")

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Tracing") struct TracingTests {
   private static let ids = "5d1e7a90c3b24f68a1d04e9b7c26f385-00c4e19a7b3d5f62"

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct ByteAlignerTests {
   private static func noise(_ count: Int, _ random: inout SplitMix64) -> [UInt8] {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct CodecPoolTests {
   private static func zstd(_ level: Int32) -> ChunkEncoding { ChunkEncoding(codec: .zstd, level: level) }

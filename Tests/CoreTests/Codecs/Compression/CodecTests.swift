@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// A chunk as it would travel.
 private struct Payload {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct DenseCodecTests {
   private static func noise(_ count: Int, seed: UInt64) -> [UInt8] {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct FastCDCTests {
   private func noise(_ count: Int, seed: Int) -> [UInt8] {

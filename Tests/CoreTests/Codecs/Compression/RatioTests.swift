@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// The laws of small chunks and of changes, on text that is the same everywhere.
 @Suite struct RatioTests {

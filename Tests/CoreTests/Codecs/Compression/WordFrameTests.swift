@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct WordFrameTests {
   private func roundTrip(_ plain: [UInt8], _ prefix: [UInt8], mayHaveNumbers: Bool = true) throws

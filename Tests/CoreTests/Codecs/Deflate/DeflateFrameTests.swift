@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// The samples were made by GNU gzip and zlib, and have stored, fixed and dynamic blocks.
 @Suite struct DeflateFrameTests {

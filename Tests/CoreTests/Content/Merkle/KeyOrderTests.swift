@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct KeyOrderTests {
   @Test("keys compare bytewise, and a prefix comes first", arguments: 0..<20)

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// The highest cost of a change when a writer chooses the keys: counted, not timed.
 @Suite struct MerkleCostTests {

@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// Compares with the vectors in `golden.txt`, which explains its lines.
 @Suite struct MerkleGoldenTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct MerklePropertyTests {
   /// A key as users have them: some share long prefixes, some are prefixes of others.

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct MerkleTreeTests {
   private func keyspace(_ count: Int) -> ReferenceKeyspace {

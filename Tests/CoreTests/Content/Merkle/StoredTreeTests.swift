@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Storage takes the leaves of a refreshed tree in parts")
 struct StoredTreeTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct GlobTests {
   private static func excludes(_ patterns: String..., path: String) throws -> Bool {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct PatternMatcherTests {
   /// Runs the plain automaton of each pattern on each name of the path.

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 private func token(seed: UInt64) throws -> AccessToken {
   var random = SplitMix64(seed: seed)

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 struct ExposedCredentialTests {
   private static func pem(_ label: String) -> String {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct MemberNameTests {
   private func node(at address: String, members: [UInt64: String], invited: [UInt64: String] = [:]) -> UInt64

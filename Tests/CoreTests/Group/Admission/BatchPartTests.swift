@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct BatchPartTests {
   private static let limit = BulkSize(plain: 200_000, compressed: 16_000)

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct BulkWindowTests {
   /// A transfer without an end, and a quorum behind a link with a FIFO queue.

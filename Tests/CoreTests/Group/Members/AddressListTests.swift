@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct AddressListTests {
   private static let group = GroupID(high: 1, low: 2)

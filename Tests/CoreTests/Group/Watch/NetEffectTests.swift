@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 private typealias Entries = [[UInt8]: [UInt8]]
 

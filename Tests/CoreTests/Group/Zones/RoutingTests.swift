@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Routing of reads and leadership")
 struct RoutingTests {

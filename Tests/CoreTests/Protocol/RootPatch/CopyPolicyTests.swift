@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct CopyPolicyTests {
   private func buckets(files: Int = 5000, changing changed: Set<Int> = []) -> CopySummary.Buckets {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct RememberedBaseTests {
   private static func digest(_ number: Int) -> Digest { SHA256.digest([UInt8](littleEndian: number)) }

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct FileSuccessionTests {
   private static func file(_ path: String, _ size: UInt64 = 1000, pieces: Int = 1) -> FileSuccession.File {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct FollowPolicyTests {
   /// What each follower does when a failure repeats once a second. `exit`: at once. `minute`: exits after a minute. A number: exits

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Round trips of a comparison")
 struct RoundTripTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// Both machines with callers that work in memory. A seed decides what happens next: which message arrives,
 /// which read completes and how far, how many operations are taken, when another writer interferes.

@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// Transcripts of whole sessions.
 ///

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct ClearanceTests {
   private static func names(_ numbers: Range<Int>) -> [String] { numbers.map { "file\($0)" } }

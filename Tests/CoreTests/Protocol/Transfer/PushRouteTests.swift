@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// Plays the connections and the receiver of a `PushRoute`, and checks each action against the rules of a push.
 private struct SimulatedPush {

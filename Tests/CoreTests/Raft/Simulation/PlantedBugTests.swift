@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// A rule that the owner of a `RaftCore` breaks, or that messages show as broken. The simulation has to find each.
 enum Mistake: CaseIterable {

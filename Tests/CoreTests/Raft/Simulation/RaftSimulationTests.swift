@@ -1,6 +1,7 @@
 import Foundation
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// `STREAMDIFF_SEED=N` runs one seed, `STREAMDIFF_SEEDS=N` so many.
 @Suite("Raft, simulated groups")

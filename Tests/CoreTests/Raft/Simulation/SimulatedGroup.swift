@@ -1,4 +1,5 @@
 import StreamDiffCore
+@testable import CoreSupport
 
 /// A group on virtual time. What happens, and when, follows from the seed.
 ///

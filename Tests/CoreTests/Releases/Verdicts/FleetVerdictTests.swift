@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 private func version(_ number: UInt8, _ tags: String...) -> VersionLog.Version {
   var version = VersionLog.Version(number: UInt64(number), root: SHA256.digest([number]))

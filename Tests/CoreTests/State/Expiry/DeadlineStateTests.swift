@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Deadlines in the state machine")
 struct DeadlineStateTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// Counters whose every operation increments what it replaced, brought over connections that are cut at
 /// random, by a network that delivers late, twice and out of order: against a model.

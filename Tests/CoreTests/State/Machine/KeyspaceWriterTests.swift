@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("A directory keyspace has one writer at a time")
 struct KeyspaceWriterTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("The mark of an unfinished push")
 struct PushMarkTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("The state machine")
 struct StateMachineTests {
@@ -112,12 +113,5 @@ struct StateMachineTests {
     } catch {
       #expect(error == MemoryStore.Failure())
     }
-  }
-}
-
-extension EntryDigest {
-  static func of(_ key: [UInt8], _ value: [UInt8]) -> Digest {
-    var hash = SHA256()
-    return of(key: key, value: value, using: &hash)
   }
 }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+@testable import CoreSupport
 
 /// A state in which the default keyspace is migrating, and the log that leads to it.
 struct MigratingState {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Migration: TTLs and excluded patterns in the plan")
 struct MigrationOptionsTests {

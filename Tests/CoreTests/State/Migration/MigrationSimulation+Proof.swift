@@ -1,4 +1,5 @@
 import StreamDiffCore
+@testable import CoreSupport
 
 /// Maintains the real `StoreProof` as `StoreProver` does. A run whose store has no faults leaves it out.
 extension MigrationSimulation {

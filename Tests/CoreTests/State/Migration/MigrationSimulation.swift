@@ -1,4 +1,5 @@
 import StreamDiffCore
+@testable import CoreSupport
 
 /// Two retrying writers of one key, coordinators that keep switching its owner, and a store, on virtual time.
 ///

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Migration: safety rules")
 struct MigrationSafetyTests {

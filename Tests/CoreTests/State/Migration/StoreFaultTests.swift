@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite("Migration: a store that loses data")
 struct StoreFaultTests {

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 @Suite struct SnapshotPolicyTests {
   private var random = SplitMix64(seed: 1)

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import Testing
+@testable import CoreSupport
 
 /// These bytes are in logs and states on disk. A change needs a new kind of entry or a new format.
 @Suite("Formats and names of versions")

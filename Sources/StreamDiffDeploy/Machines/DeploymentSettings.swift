@@ -1,0 +1,61 @@
+import StreamDiffCore
+
+/// The choices of a `DeploymentMachine`, which stay the same for all its rounds.
+package struct DeploymentSettings: Sendable {
+  package enum Source: Equatable, Sendable {
+    case newest
+    /// A tag that may move.
+    case tag
+    /// A tag in whose rollouts the machine takes turns. Its name decides its place.
+    case channel(machine: String)
+  }
+
+  package enum Command: Sendable {
+    case check, exec
+    /// The action `exec` also waits for a health check. The driver's reasons then say which of the two has failed.
+    case health
+  }
+
+  /// Where a machine goes when its service does not start.
+  package enum Recovery: Sendable {
+    case stay
+    case goodTree
+    /// The good tree, or without one the channel's last good version.
+    case goodTreeOrVersion
+  }
+
+  package var mode: PullMode = .single
+  package var safeguard: SourceGuard.Policy = .refuse
+  package var source: Source = .newest
+  package var commands: Set<Command> = []
+  package var recovery: Recovery = .stay
+  /// The time that a service gets to become healthy.
+  package var startTimeout: Duration = .seconds(600)
+  package var switchDelay: Duration = .zero
+  /// What messages call the link to the current tree.
+  package var link: String = "current"
+  /// How messages tell an operator to release a hold after a restore, and a hold of the deletion guard.
+  package var lossAdvice: String = Remedy.acceptLoss.description
+  package var deletionAdvice: String = Remedy.acceptDeletions.description
+
+  package init() {}
+
+  package var follows: Bool { mode == .following }
+  package var isUnattended: Bool { safeguard == .hold }
+  package var hasExec: Bool { commands.contains(.exec) || hasHealth }
+  package var hasHealth: Bool { commands.contains(.health) }
+  package var turnName: String? { if case .channel(let name) = source { name } else { nil } }
+
+  /// Whether the pull recovers from failures without an operator.
+  var recovers: Bool { follows || recovery != .stay || isUnattended }
+
+  /// What messages call the step after a switch.
+  package var execSubject: String { hasHealth ? "the service" : "--exec" }
+
+  func execProblem(_ reason: String) -> String { hasHealth ? reason : "--exec failed (\(reason))" }
+
+  /// Gives each name its own share of the time, evenly distributed and the same for every version.
+  package mutating func spread(over time: Duration, as name: String) {
+    switchDelay = time * (Double(SHA256.digest(Array(name.utf8)).shortened >> 11) / Double(1 << 53))
+  }
+}

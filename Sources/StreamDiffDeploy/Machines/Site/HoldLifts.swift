@@ -1,0 +1,100 @@
+package import StreamDiffCore
+
+/// The file `.streamdiffholds` at the top of a version, with which its publisher lifts a `FileHold`.
+///
+///     leave /db.sqlite3    the release may go on without these files, which the machine sets aside
+///     delete /uploads/     the machine may also delete them if the version does not fit
+///
+/// The file is part of the version, so it reaches a machine by every route, and the version's root covers it.
+///
+/// A machine reads it from the source, and only when it would hold, so it needs no disk space, and no `--exclude` hides
+/// it. An invalid file lifts nothing.
+package struct HoldLifts: Sendable {
+  package enum Verb: String, Sendable {
+    case leave
+    case delete
+  }
+
+  /// The patterns of some lines.
+  private struct Coverage: Sendable {
+    var files: Exclusions = .none
+    var databases: Exclusions = .none
+
+    func contains(_ file: ApplicationFile) -> Bool {
+      guard let database = file.database else { return files.contains(file.path) }
+      return databases.contains(database)
+    }
+  }
+
+  package static let maximumBytes: Int = 64 << 10
+  /// Keeps several lines within a machine's report.
+  private static let longestPattern: Int = 56
+
+  private var left: Coverage = Coverage()
+  private var deleted: Coverage = Coverage()
+
+  package init() {}
+
+  /// Blank lines, and lines that begin with "#", are comments.
+  package init(parsing bytes: [UInt8]) throws(ConfigurationText.Problem) {
+    guard bytes.count <= Self.maximumBytes else {
+      throw .init(line: 1, detail: "the limit is \(ByteSize(UInt64(Self.maximumBytes)))")
+    }
+    var all: [String] = []
+    var deletable: [String] = []
+    var count = 0
+    for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
+      let text = ConfigurationText.trimmed(line)
+      if text.isEmpty || text.hasPrefix("#") { continue }
+      let word = text.prefix { !$0.isWhitespace }
+      let pattern = ConfigurationText.trimmed(text.dropFirst(word.count))
+      guard let verb = Verb(rawValue: String(word)), !pattern.isEmpty else {
+        throw .init(line: number, detail: "write `leave PATTERN` or `delete PATTERN`")
+      }
+      if let fault = ExcludeFile.misleadingCharacter(in: pattern) { throw .init(line: number, detail: fault) }
+      do { count += try Exclusions([pattern]).texts.count } catch {
+        throw .init(line: number, detail: printable("\(error)".utf8))
+      }
+      guard count <= Exclusions.maximumPatterns else {
+        throw .init(line: number, detail: "the limit is \(Exclusions.maximumPatterns) patterns")
+      }
+      all.append(pattern)
+      if verb == .delete { deletable.append(pattern) }
+    }
+    left = try Self.coverage(of: all)
+    deleted = try Self.coverage(of: deletable)
+  }
+
+  /// A line for a whole directory may outlive its release, and must not give up a database that appears there later.
+  private static func coverage(of patterns: [String]) throws(ConfigurationText.Problem) -> Coverage {
+    let naming = patterns.filter { !$0.hasSuffix("/") && !$0.hasSuffix("*") }
+    do { return Coverage(files: try Exclusions(patterns), databases: try Exclusions(naming)) } catch {
+      throw .init(line: 1, detail: printable("\(error)".utf8))
+    }
+  }
+
+  package func leaves(_ file: ApplicationFile) -> Bool { left.contains(file) }
+  package func allowsDeletion(of file: ApplicationFile) -> Bool { deleted.contains(file) }
+
+  /// Tells a publisher which lines to add, such as "publish .streamdiffholds with the line 'leave /a.db'".
+  package static func advice(to verb: Verb, _ patterns: [String]) -> String {
+    let lines = patterns.map { "'\(verb.rawValue) \($0)'" }.joined(separator: ", ")
+    return "publish \(ExcludeFile.holdsFile) with the \(patterns.count == 1 ? "line" : "lines") \(lines)"
+  }
+
+  /// A pattern that matches the path, and survives a report, a terminal and a shell's quotes.
+  /// - Parameter path: ends in "/" for a directory.
+  package static func pattern(for path: [UInt8]) -> String {
+    var scalars = Glob.characters(of: path).map { character -> Unicode.Scalar in
+      guard let scalar = Unicode.Scalar(character) else { return "?" }
+      let isLetter = scalar.properties.isAlphabetic && !scalar.properties.isDefaultIgnorableCodePoint
+      return isLetter || "0123456789/._-".unicodeScalars.contains(scalar) ? scalar : "?"
+    }
+    guard path.count > longestPattern else { return "/" + String(String.UnicodeScalarView(scalars)) }
+    if let slash = scalars.dropLast().lastIndex(of: "/") { scalars.removeSubrange(...slash) }
+    var name = String(String.UnicodeScalarView(scalars))
+    guard name.utf8.count > longestPattern else { return name }
+    while name.utf8.count > longestPattern { name.unicodeScalars.removeFirst() }
+    return "*" + name
+  }
+}

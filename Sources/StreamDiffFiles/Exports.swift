@@ -1,0 +1,2 @@
+// Whoever works with files also needs sessions and the client.
+@_exported public import StreamDiffSession

@@ -1,0 +1,54 @@
+import StreamDiffCore
+
+/// The lines `!PATH` among the patterns of a release, with which its user ships a file on purpose.
+package struct IgnoreExceptions: Sendable {
+  private let patterns: [String]
+
+  /// - Parameter patterns: all of the release's own patterns, as `Exclusions` takes them.
+  package init(among patterns: [String]) { self.patterns = patterns }
+
+  /// The line that makes an exception for this file or directory.
+  package static func line(for path: [UInt8]) -> String { "!" + ExposedCredential.pattern(for: path) }
+
+  /// What a version remembers of its release's patterns. An exception before the first exclusion keeps nothing back.
+  package static func remembered(of patterns: [String]) -> [String] {
+    var bytes = 0
+    let fitting = patterns.drop(while: Exclusions.isException).prefix { pattern in
+      bytes += pattern.utf8.count
+      return bytes <= Exclusions.maximumSentBytes
+    }
+    return Array(fitting)
+  }
+
+  /// The paths that no exception names. One for a whole directory, or with a `*` in the file's name, was not written with
+  /// this file in mind.
+  package func unnamed(among paths: [[UInt8]]) -> [[UInt8]] {
+    guard !paths.isEmpty else { return [] }
+    let exceptions = Self.exceptions(among: patterns)
+    let exact = Set(exceptions)
+    let rest = paths.filter { !exact.contains(ExposedCredential.pattern(for: $0)) }
+    guard !rest.isEmpty else { return [] }
+    let precise = exceptions.filter { $0.split(separator: "/").last?.contains("*") == false }
+    let matchers = precise.compactMap { try? Exclusions([$0]) }
+    return rest.filter { path in
+      !matchers.contains { $0.contains(path) && !$0.contains(path[..<BytePath(path).name.startIndex]) }
+    }
+  }
+
+  /// Finds the files that the patterns of the former version exclude, unless the user has made an exception since.
+  /// - Parameter paths: lists the source's files. It is called only if a former pattern is missing.
+  package func keptBack(by former: [String], among paths: () -> [[UInt8]]) -> SourceFacts.KeptBack {
+    let lost = Set(former.filter { !Exclusions.isException($0) }).subtracting(patterns)
+    let added = Self.exceptions(among: patterns.filter { !former.contains($0) })
+    guard !lost.isEmpty, let rules = try? Exclusions(former) else { return SourceFacts.KeptBack() }
+    let lifted = (try? Exclusions(added)) ?? .none
+    let matched = paths().filter { rules.contains($0) && !lifted.contains($0) }
+    return SourceFacts.KeptBack(paths: unnamed(among: matched), rules: rules)
+  }
+
+  private static func exceptions(among patterns: [String]) -> [String] {
+    patterns.filter(Exclusions.isException).map {
+      String(decoding: $0.utf8.dropFirst(Exclusions.exceptionMark.utf8.count), as: UTF8.self)
+    }
+  }
+}
