@@ -9,6 +9,7 @@ incrementally; nothing in the tree changes.
 
 import argparse
 import fcntl
+import json
 import pathlib
 import re
 import subprocess
@@ -19,6 +20,10 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CORE = "Sources/StreamDiffCore"
 REPLICA = "Sources/StreamDiffReplica"
+SUPPORT = "Tests/CoreSupport"
+# The modules whose state machines build without the rest of the module.
+WITH_MACHINES = ("Files", "Deploy", "Publish")
+MACHINES = [f"Sources/StreamDiff{name}/Machines" for name in WITH_MACHINES]
 SEEDS = 2000
 SECONDS = 1200
 
@@ -347,13 +352,14 @@ class CoreSimulation(Simulation):
 import PackageDescription
 let package = Package(name: "mutant", targets: [
   .target(name: "StreamDiffCore"),
-  .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
+  .testTarget(name: "CoreSupport", dependencies: ["StreamDiffCore"], swiftSettings: [.unsafeFlags(["-enable-testing"])]),
+  .testTarget(name: "CoreTests", dependencies: ["CoreSupport", "StreamDiffCore"]),
 ])
 """
     copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift"]
     units = ("ASCII", "BinaryFields", "Bytes", "Identifiers", "Limits", "SplitMix64", "Time")
     copied += [f"{CORE}/Base/Units/{name}.swift" for name in units]
-    copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
+    copied += ["Tests/CoreTests/Raft/Simulation", f"{SUPPORT}/SeededBytes.swift", f"{SUPPORT}/TestSize.swift"]
     build_options = ["--build-tests"]
     generated = {
         "Package.swift": package,
@@ -443,9 +449,7 @@ let package = Package(
         return re.search(r"^seed \d+, .*", line)
 
 
-class UnitTests(Simulation):
-    mutations = UNIT_MUTATIONS
-    package = """// swift-tools-version: 6.2
+UNIT_PACKAGE = """// swift-tools-version: 6.2
 import PackageDescription
 func system(_ name: String, _ library: String) -> Target { .systemLibrary(name: name, pkgConfig: library) }
 let package = Package(
@@ -460,11 +464,34 @@ let package = Package(
       name: "StreamDiffCore",
       dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", "CInet", .product(name: "DequeModule", package: "swift-collections")],
       swiftSettings: [.enableUpcomingFeature("InternalImportsByDefault")]),
-    .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
+    .testTarget(name: "CoreSupport", dependencies: ["StreamDiffCore"]),
+    TARGETS
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
-    generated = {"Package.swift": package}
-    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CInet", "CISAL", "CCrypto", "CIPSecMB"))]
+
+
+def unit_package(*tests: str, has_machines: bool = False) -> dict[str, str]:
+    """The manifest of Core and these test targets. With `has_machines`, it adds the state machines of other modules."""
+    modules = ["StreamDiffCore"]
+    targets = []
+    for name in WITH_MACHINES if has_machines else ():
+        lower = "StreamDiffCore" if name == "Files" else "StreamDiffFiles"
+        settings = '[.enableUpcomingFeature("InternalImportsByDefault")]'
+        targets.append(f'.target(name: "StreamDiff{name}", dependencies: ["{lower}"], swiftSettings: {settings}),')
+        modules.append(f"StreamDiff{name}")
+    targets += [f'.testTarget(name: "{name}", dependencies: {json.dumps(["CoreSupport", *modules])}),' for name in tests]
+    return {"Package.swift": UNIT_PACKAGE.replace("TARGETS", "\n    ".join(targets))}
+
+
+UNIT_SOURCES = [CORE, SUPPORT]
+UNIT_SOURCES += [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CInet", "CISAL", "CCrypto", "CIPSecMB")]
+MACHINE_SOURCES = [*UNIT_SOURCES, *MACHINES, *(f"Sources/StreamDiff{name}/Exports.swift" for name in ("Deploy", "Publish"))]
+
+
+class UnitTests(Simulation):
+    mutations = UNIT_MUTATIONS
+    generated = unit_package("CoreTests")
+    copied = list(UNIT_SOURCES)
     copied += [
         f"Tests/CoreTests/State/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")
@@ -477,20 +504,13 @@ let package = Package(
         f"Tests/CoreTests/{name}.swift"
         for name in (
             "Codecs/Delta/DeltaDecoderTests",
+            "State/Machine/SessionTests",
+            "State/Machine/StateMachineTests",
             "State/Mirror/MirrorPositionTests",
-            "State/Machine/MemoryStore",
-            "Content/Merkle/Reference",
+            "State/Versions/VersionModelTests",
+            "State/Versions/VersionRuleTests",
         )
     ]
-    copied += [
-        f"Tests/CoreTests/State/Versions/{name}.swift"
-        for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")
-    ]
-    copied += [
-        f"Tests/CoreTests/{name}.swift"
-        for name in ("State/Machine/SessionTests", "State/Machine/StateMachineTests", "Protocol/Sync/Content")
-    ]
-    copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
 
     def __init__(self, folder: pathlib.Path, configuration: str) -> None:
@@ -615,68 +635,72 @@ class PackTests(UnitTests):
     ]
 
 
-MACHINE = "Releases/Deployment/Machine/"
+def rule_file(name: str) -> str:
+    """The path of the only file with this name in Core or among the state machines; else a path that does not exist."""
+    found = [path for folder in (CORE, *MACHINES) for path in (ROOT / folder).rglob(f"{name}.swift")]
+    return str(found[0].relative_to(ROOT)) if len(found) == 1 else f"{name}.swift"
+
 
 DEPLOYMENT_RULES = [
-    ("a refusal ends an unattended follower", "Protocol/Sync/FollowPolicy", "? rule : .wait", "? rule : rule"),
-    ("the followed history is not saved", "Releases/Deployment/DeploymentRecord", "if let trail { fields += [[1], trail.encode()] }", ""),
-    ("a hold is forgotten", MACHINE + "SourceGuard", "reasonToHold(content, running) ?? ", ""),
-    ("an unrelated group is followed", "Releases/Deployment/HistoryTrail", "mayDescend && offersRunningRoot", "mayDescend || offersRunningRoot"),
-    ("a restore of the running root holds", "Releases/Deployment/HistoryTrail", "if offersRunningRoot { return .follow }", ""),
-    ("a restored tag counts as new", "State/History/Lineage", "guard index >= start, ", "guard "),
-    ("a copy's old tag counts as new", "Releases/Deployment/HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
-    ("the tree from before a restore goes", MACHINE + "SourceGuard", "preserved.append(running.name)", ""),
-    ("a failed version stays live", MACHINE + "Activation", "noteFailedStart()\n    return execFailed(reason, mayGoBack: true", "noteFailedStart()\n    return execFailed(reason, mayGoBack: false"),
-    ("an ended command causes a rollback", MACHINE + "DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
-    ("a failed version is tried again", MACHINE + "DeploymentMachine", "guard rejection.content != content", "guard true"),
-    ("the tag is not confirmed", MACHINE + "DeploymentMachine", "settings.source != .newest || delay.isEarly ? .confirm : .switchTree", ".switchTree"),
-    ("a fix hides a withdrawal", "Releases/Deployment/TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
-    ("a full disk ends the way back", MACHINE + "Activation", "case (.link, .failed): return .goBack(.keptTree)", ""),
-    ("a full disk hides a kept tree", MACHINE + "BuildFallback", "return .reuseKeptTree", "return .freeSpace"),
-    ("the kept tree gets no command", MACHINE + "LiveTree", " || current.name == attempts.displacedTree", ""),
-    ("an edited tree is not repaired", MACHINE + "Activation", "edits\n      return .goBack(.fetch)", "edits\n      return .goBack(.editedTree)"),
-    ("a removed tree is not pulled", MACHINE + "Activation", ".treeUnusable): return .goBack(.fetch)", ".treeUnusable): return stayOnFailedTree()"),
-    ("there is no last resort", MACHINE + "Activation", "case (.fetch, _) where goodEdits != nil: return .goBack(.editedTree)", ""),
-    ("starts are not counted", "Releases/Deployment/AttemptRecord", "isAllowed ? earlier + 1 :", "isAllowed ? 1 :"),
-    ("a clean stop counts as a start", MACHINE + "DeploymentMachine", "if let command = action.command { activation.live.cancel(command) }", ""),
-    ("a bad hour rejects a version", MACHINE + "LiveTree", "guard owesSecondChance else { return false }", "guard owesSecondChance, current == nil else { return false }"),
-    ("second chances never end", MACHINE + "LiveTree", "attempts.secondChance?.isUsed = true", ""),
-    ("an undone version goes live", MACHINE + "DeploymentMachine", "delay.isEarly && target.isOvertaken", "false"),
-    ("a newer version waits anew", MACHINE + "SwitchDelay", "      deadline?.content = nil", "      deadline = nil"),
-    ("releases starve a spread machine", MACHINE + "SwitchDelay", " && resolveTime < time", ""),
-    ("service: a failed target leaves it stopped", MACHINE + "Activation", "where isExecDue(now):", "where isExecDue(now) && retries.failure == nil:"),
-    ("service: it waits for --spread", MACHINE + "Activation", ".delay where live.isExecUnfinished,", ".delay where !live.owesExec,"),
-    ("service: an ended command rests like a failed one", MACHINE + "Activation", ", exec.failure != nil else", " else"),
-    ("service: it waits for a slow version", MACHINE + "Activation", ".check: return Self.stepTimeLimit", ".check: return nil"),
-    ("service: a hanging command holds a slow fix back", MACHINE + "Activation", "guard live.liveExec != nil, canGoBack(channel: channel),", "guard !live.needsExec,"),
-    ("answers: silence is consent", MACHINE + "DeploymentMachine", ".unanswered): waitForAnswer()", ".unanswered): .switchTree"),
-    ("answers: the connection is not replaced", MACHINE + "DeploymentMachine", "needsAnswer ? .confirmAgain", "needsAnswer ? waitForAnswer()"),
-    ("answers: a stopped service waits for one", MACHINE + "DeploymentMachine", "live.current != nil && !live.needsExec", "live.current != nil"),
-    ("files: a rollback waits for the repair of a log", MACHINE + "BuildFallback", "return .reuseEditedTree", "return nil"),
-    ("files: added ones are deleted", "Releases/Deployment/OldFile", "return !isShipped && !hasOtherName", "return false"),
-    ("files: caches are set aside", "Releases/Deployment/OldFile", "if isReproducible { return false }", ""),
-    ("files: a journal loses its database", "Releases/Deployment/OldFile", "if hasLeftoverJournal { return true }", ""),
-    ("files: logs fill the disk", "Releases/Deployment/SetAsideBudget", "var goal = space(of: expendable) - allowed", "var goal = DiskAmount.zero"),
-    ("files: they keep a release out", MACHINE + "BuildFallback", "failure?.cause == .diskFull ? .freeSpace : nil", "nil"),
-    ("files: logs go for a release that does not fit", "Releases/Deployment/SetAsideBudget", "if space(of: expendable + lifted).covers(missing) {", "do {"),
-    ("files: data is deleted", "Releases/Deployment/SetAsideBudget", "byAge.filter { files[$0].isDeletableUnasked }", "byAge"),
-    ("files: a hold keeps a return out", MACHINE + "RoundTarget", " || live.runs.contains(content)", ""),
-    ("files: a hold for space is not reported", MACHINE + "BuildFallback", "at: .held, text", "at: .pull, text"),
-    ("a single pull follows a restored server", MACHINE + "SourceGuard", "return refusal(after: verdict)", "return nil"),
-    ("a move forward withdraws", "Releases/Deployment/TagState", "named.version >= content.version", "named.version == content.version"),
+    ("a refusal ends an unattended follower", "FollowPolicy", "? rule : .wait", "? rule : rule"),
+    ("the followed history is not saved", "DeploymentRecord", "if let trail { fields += [[1], trail.encode()] }", ""),
+    ("a hold is forgotten", "SourceGuard", "reasonToHold(content, running) ?? ", ""),
+    ("an unrelated group is followed", "HistoryTrail", "mayDescend && offersRunningRoot", "mayDescend || offersRunningRoot"),
+    ("a restore of the running root holds", "HistoryTrail", "if offersRunningRoot { return .follow }", ""),
+    ("a restored tag counts as new", "Lineage", "guard index >= start, ", "guard "),
+    ("a copy's old tag counts as new", "HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
+    ("the tree from before a restore goes", "SourceGuard", "preserved.append(running.name)", ""),
+    ("a failed version stays live", "Activation", "noteFailedStart()\n    return execFailed(reason, mayGoBack: true", "noteFailedStart()\n    return execFailed(reason, mayGoBack: false"),
+    ("an ended command causes a rollback", "DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
+    ("a failed version is tried again", "DeploymentMachine", "guard rejection.content != content", "guard true"),
+    ("the tag is not confirmed", "DeploymentMachine", "settings.source != .newest || delay.isEarly ? .confirm : .switchTree", ".switchTree"),
+    ("a fix hides a withdrawal", "TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
+    ("a full disk ends the way back", "Activation", "case (.link, .failed): return .goBack(.keptTree)", ""),
+    ("a full disk hides a kept tree", "BuildFallback", "return .reuseKeptTree", "return .freeSpace"),
+    ("the kept tree gets no command", "LiveTree", " || current.name == attempts.displacedTree", ""),
+    ("an edited tree is not repaired", "Activation", "edits\n      return .goBack(.fetch)", "edits\n      return .goBack(.editedTree)"),
+    ("a removed tree is not pulled", "Activation", ".treeUnusable): return .goBack(.fetch)", ".treeUnusable): return stayOnFailedTree()"),
+    ("there is no last resort", "Activation", "case (.fetch, _) where goodEdits != nil: return .goBack(.editedTree)", ""),
+    ("starts are not counted", "AttemptRecord", "isAllowed ? earlier + 1 :", "isAllowed ? 1 :"),
+    ("a clean stop counts as a start", "DeploymentMachine", "if let command = action.command { activation.live.cancel(command) }", ""),
+    ("a bad hour rejects a version", "LiveTree", "guard owesSecondChance else { return false }", "guard owesSecondChance, current == nil else { return false }"),
+    ("second chances never end", "LiveTree", "attempts.secondChance?.isUsed = true", ""),
+    ("an undone version goes live", "DeploymentMachine", "delay.isEarly && target.isOvertaken", "false"),
+    ("a newer version waits anew", "SwitchDelay", "      deadline?.content = nil", "      deadline = nil"),
+    ("releases starve a spread machine", "SwitchDelay", " && resolveTime < time", ""),
+    ("service: a failed target leaves it stopped", "Activation", "where isExecDue(now):", "where isExecDue(now) && retries.failure == nil:"),
+    ("service: it waits for --spread", "Activation", ".delay where live.isExecUnfinished,", ".delay where !live.owesExec,"),
+    ("service: an ended command rests like a failed one", "Activation", ", exec.failure != nil else", " else"),
+    ("service: it waits for a slow version", "Activation", ".check: return Self.stepTimeLimit", ".check: return nil"),
+    ("service: a hanging command holds a slow fix back", "Activation", "guard live.liveExec != nil, canGoBack(channel: channel),", "guard !live.needsExec,"),
+    ("answers: silence is consent", "DeploymentMachine", ".unanswered): waitForAnswer()", ".unanswered): .switchTree"),
+    ("answers: the connection is not replaced", "DeploymentMachine", "needsAnswer ? .confirmAgain", "needsAnswer ? waitForAnswer()"),
+    ("answers: a stopped service waits for one", "DeploymentMachine", "live.current != nil && !live.needsExec", "live.current != nil"),
+    ("files: a rollback waits for the repair of a log", "BuildFallback", "return .reuseEditedTree", "return nil"),
+    ("files: added ones are deleted", "OldFile", "return !isShipped && !hasOtherName", "return false"),
+    ("files: caches are set aside", "OldFile", "if isReproducible { return false }", ""),
+    ("files: a journal loses its database", "OldFile", "if hasLeftoverJournal { return true }", ""),
+    ("files: logs fill the disk", "SetAsideBudget", "var goal = space(of: expendable) - allowed", "var goal = DiskAmount.zero"),
+    ("files: they keep a release out", "BuildFallback", "failure?.cause == .diskFull ? .freeSpace : nil", "nil"),
+    ("files: logs go for a release that does not fit", "SetAsideBudget", "if space(of: expendable + lifted).covers(missing) {", "do {"),
+    ("files: data is deleted", "SetAsideBudget", "byAge.filter { files[$0].isDeletableUnasked }", "byAge"),
+    ("files: a hold keeps a return out", "RoundTarget", " || live.runs.contains(content)", ""),
+    ("files: a hold for space is not reported", "BuildFallback", "at: .held, text", "at: .pull, text"),
+    ("a single pull follows a restored server", "SourceGuard", "return refusal(after: verdict)", "return nil"),
+    ("a move forward withdraws", "TagState", "named.version >= content.version", "named.version == content.version"),
 ]  # fmt: skip
 
 
 class DeploymentTests(UnitTests):
     mutations = [
-        (f"deployments: {name}", f"{CORE}/{file}.swift", line, broken, "DeploymentTests/histories")
+        (f"deployments: {name}", rule_file(file), line, broken, "DeploymentTests/histories")
         for name, file, line, broken in DEPLOYMENT_RULES
     ]
-    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Releases/Deployment", "Tests/CoreTests/TestSize.swift"]
+    generated = unit_package("DeployTests", has_machines=True)
+    copied = [*MACHINE_SOURCES, "Tests/DeployTests/Machines"]
 
 
-# What breaks; the file in Core/Protocol/Transfer; the text of the source; what takes its place.
+# What breaks; the name of the file; the text of the source; what takes its place.
 ROUTE_RULES = [
     ("a later round forgets the renames", "Clearance", "earlier?.towards(plan.target) ??", "earlier?.towards(nil) ??"),
     ("a rename is excused for other content", "Clearance", "guard !holds(for: other) else", "guard target == nil else"),
@@ -704,20 +728,20 @@ ROUTE_RULES = [
 
 class RouteTests(UnitTests):
     mutations = [
-        (f"routes: {name}", f"{CORE}/Protocol/Transfer/{file}.swift", line, broken, f"{file}Tests")
+        (f"routes: {name}", rule_file(file), line, broken, f"{file}Tests")
         for name, file, line, broken in ROUTE_RULES
     ]
-    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Protocol/Transfer", "Tests/CoreTests/TestSize.swift"]
+    generated = unit_package("CoreTests", "FilesTests", has_machines=True)
+    copied = [*MACHINE_SOURCES, "Tests/CoreTests/Protocol/Transfer", "Tests/FilesTests/Machines"]
 
 
-# What breaks; the file in Core/Releases/Release; the text of the source; what takes its place.
+# What breaks; the name of the file; the text of the source; what takes its place.
 RELEASE_RULES = [
     ("a running job undoes a rollback", "ChannelPosition", "hasFallen || moves(since: earlier).contains(where: \\.withdraws)", "hasFallen"),
     ("a move is unconditional", "MovePlan", "condition: position.condition,", "condition: .any,"),
     ("a publisher moves a channel down", "ReleaseMachine+Forward", "newer > candidate.number {", "newer == 0 {"),
     ("the guard is not repeated after another move", "ReleaseMachine+Forward", "current.root != judgedRoot", "judgedRoot == nil"),
-    ("a withdrawn version is promoted", "ReleaseMachine+Forward", "if approved == nil, let", "if approved == 0, let"),
+    ("a withdrawn version is promoted", "ReleaseMachine+Forward", "if !allowsWithdrawn, let", "if allowsWithdrawn, let"),
     ("failed canaries promote", "ReleaseMachine", "gate?.verdict == .done", "gate != nil"),
     ("equal content makes a version", "ReleaseMachine", "substitutes: substitutes", "substitutes: []"),
     ("a lost answer counts as a move", "ReleaseMachine", "moves.contains { $0.to == move.version }", "move.version > 0"),
@@ -730,31 +754,31 @@ RELEASE_RULES = [
 
 class ReleaseTests(UnitTests):
     mutations = [
-        (f"releases: {name}", f"{CORE}/Releases/Release/{file}.swift", line, broken, "ReleaseTests/histories")
+        (f"releases: {name}", rule_file(file), line, broken, "ReleaseTests/histories")
         for name, file, line, broken in RELEASE_RULES
     ]
-    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Releases/Release", "Tests/CoreTests/TestSize.swift"]
+    generated = unit_package("PublishTests", has_machines=True)
+    copied = [*MACHINE_SOURCES, "Tests/PublishTests/Machines"]
 
 
-# What breaks; the file in Core; the text of the source; what takes its place.
+# What breaks; the name of the file; the text of the source; what takes its place.
 BATCH_RULES = [
-    ("a batch has one machine more", "Releases/Rollout/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
-    ("the leader advances on an incomplete list", "Releases/Rollout/BatchPlanner", " || !status.hasAllSavedReports", ""),
-    ("a new leader does not restart the bake", "Releases/Rollout/BatchPlanner", ", now >= bakeEnd else", " else"),
-    ("one more failure is tolerated", "Releases/Rollout/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
-    ("a second release does not wait", "State/Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
-    ("the candidate is not retained", "State/Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
-    ("a move leaves the rollout running", "State/Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
-    ("a rollback after a drop leaves the good version", "State/Batches/BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
-    ("machines return all at once", MACHINE + "TurnRules", "return isServing && !hasTurn", "return false"),
-    ("a machine switches to a dropped candidate", MACHINE + "RoundTarget", ".contains(content) { isWithdrawn = true }", ".contains(content) {}"),
-    ("a tree becomes good before the channel names it", MACHINE + "TurnRules", "!live.needsExec && live.isRunning(approved)", "!live.needsExec && approved != nil"),
+    ("a batch has one machine more", "BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
+    ("the leader advances on an incomplete list", "BatchPlanner", " || !status.hasAllSavedReports", ""),
+    ("a new leader does not restart the bake", "BatchPlanner", ", now >= bakeEnd else", " else"),
+    ("one more failure is tolerated", "BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
+    ("a second release does not wait", "StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
+    ("the candidate is not retained", "StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
+    ("a move leaves the rollout running", "StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
+    ("a rollback after a drop leaves the good version", "BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
+    ("machines return all at once", "TurnRules", "return isServing && !hasTurn", "return false"),
+    ("a machine switches to a dropped candidate", "RoundTarget", ".contains(content) { isWithdrawn = true }", ".contains(content) {}"),
+    ("a tree becomes good before the channel names it", "TurnRules", "!live.needsExec && live.isRunning(approved)", "!live.needsExec && approved != nil"),
 ]  # fmt: skip
 
-PLANNER = "Releases/Rollout/BatchPlanner"
-OUTAGE = "Releases/Deployment/ServiceOutage"
-JOB = "Releases/Release/ReleaseMachine+Batches"
+PLANNER = "BatchPlanner"
+OUTAGE = "ServiceOutage"
+JOB = "ReleaseMachine+Batches"
 
 # The same for the incidents that the simulated fleet goes through.
 INCIDENT_RULES = [
@@ -767,40 +791,37 @@ INCIDENT_RULES = [
     ("the switch's own failure is excused", OUTAGE, "if hasStartedInPhase, firstStart?.wasServing == true { return false }", ""),
     ("the return never halts", PLANNER, "isAnyAtRisk ? .open(rollout.cursor.halted) : nil", "isAnyAtRisk ? nil : nil"),
     ("a failed check halts the return", PLANNER, "if rollout.isDropped, !machine.held.report.hasFailedStart { return }", ""),
-    ("a baked machine returns at once", MACHINE + "TurnRules", "return rollout.admits(turns.place) && live.service.health?.hasFinishedBake(of: rollout.bake) == false", "return true"),
-    ("a machine returns during a halt", MACHINE + "TurnRules", "if isInHalt { return false }", ""),
-    ("a restart forgets the halt", "Releases/Deployment/FailureRecord", "case .halt: hasSeenHalt = true", "case .halt: break"),
-    ("a restart forgets a rejection", "Releases/Deployment/FailureRecord", "rejections.append(rejection)", "_ = rejection"),
-    ("a machine waits for ever for its server", MACHINE + "TurnRules", "if turns.hasOutwaitedServer { return true }", ""),
-    ("a failed check does not restart the bake", "Releases/Deployment/ServiceHealth", "    healthySince = nil\n", ""),
-    ("a reboot leaves no time to start", "Releases/Deployment/ServiceHealth", "guard lastCheck >= startDeadline", "guard lastCheck >= start"),
+    ("a baked machine returns at once", "TurnRules", "return rollout.admits(turns.place) && live.service.health?.hasFinishedBake(of: rollout.bake) == false", "return true"),
+    ("a machine returns during a halt", "TurnRules", "if isInHalt { return false }", ""),
+    ("a restart forgets the halt", "FailureRecord", "case .halt: hasSeenHalt = true", "case .halt: break"),
+    ("a restart forgets a rejection", "FailureRecord", "rejections.append(rejection)", "_ = rejection"),
+    ("a machine waits for ever for its server", "TurnRules", "if turns.hasOutwaitedServer { return true }", ""),
+    ("a failed check does not restart the bake", "ServiceHealth", "    healthySince = nil\n", ""),
+    ("a reboot leaves no time to start", "ServiceHealth", "guard lastCheck >= startDeadline", "guard lastCheck >= start"),
     ("a failing check is not reported", OUTAGE, "notice = (since, failure.output)", ""),
-    ("a rollback waits for the health check", MACHINE + "ServiceMonitor", "awaitsHealth = true", ""),
+    ("a rollback waits for the health check", "ServiceMonitor", "awaitsHealth = true", ""),
     ("silence on the candidate is no failure", PLANNER, " where machine.isSilentOnCandidate {", " where !machine.knowsPhase && machine.isSilentOnCandidate {"),
-    ("a clean stop is silence", "Releases/Rollout/Presence", "mayRestart ? .restarting : .ended", "mayRestart ? .restarting : .silent"),
+    ("a clean stop is silence", "Presence", "mayRestart ? .restarting : .ended", "mayRestart ? .restarting : .silent"),
     ("a silent fleet is released to", JOB, "let fleet = fleet(of: channel), fleet.isAllSilent {", "let fleet = fleet(of: channel), fleet.isAllSilent, !hasReports {"),
     ("--expect is checked last", JOB, "fleet.followers.count < expectedMachines", "fleet.followers.count < 0"),
     ("the fleet holds up a rollback", JOB, "guard batches != nil, !goal.isRollback else", "guard batches != nil else"),
     ("a fix waits for a halted return", JOB, "if rollout.hasHaltedReturn, !isFix(version, of: rollout) {", "if rollout.hasHaltedReturn {"),
     ("a queued job ships after a rollback", JOB, "rollout.isDropped, rollout.isOperatorsWayBack,", "rollout.isDropped, rollout.isRollback,"),
     ("an automatic drop refuses a queued job", JOB, "rollout.isDropped, rollout.isOperatorsWayBack, ", "rollout.isDropped, "),
-    ("a rollback leads to an unhealthy version", "Releases/Release/FleetCensus", "unhealthy[startedRoot, default: 0] += 1", "unhealthy[startedRoot] = 0"),
+    ("a rollback leads to an unhealthy version", "FleetCensus", "unhealthy[startedRoot, default: 0] += 1", "unhealthy[startedRoot] = 0"),
 ]  # fmt: skip
 
 
 class BatchTests(UnitTests):
     mutations = [
-        (f"batches: {name}", f"{CORE}/{file}.swift", line, broken, "BatchTests/histories")
+        (f"batches: {name}", rule_file(file), line, broken, "BatchTests/histories")
         for name, file, line, broken in BATCH_RULES
     ] + [
-        (f"incidents: {name}", f"{CORE}/{file}.swift", line, broken, "IncidentTests|BatchJobTests|BatchTests")
+        (f"incidents: {name}", rule_file(file), line, broken, "IncidentTests|BatchJobTests|BatchTests")
         for name, file, line, broken in INCIDENT_RULES
     ]
-    copied = [
-        *UnitTests.copied,
-        "Tests/CoreTests/Releases/Batches",
-        "Tests/CoreTests/Releases/Deployment/SimulatedTrees.swift",
-    ]
+    generated = unit_package("DeployTests", has_machines=True)
+    copied = [*MACHINE_SOURCES, "Tests/DeployTests/Batches", "Tests/DeployTests/Machines/SimulatedTrees.swift"]
 
 
 SIMULATIONS = (
@@ -837,7 +858,8 @@ def check() -> list[str]:
         # Sources and tests are checked as one module, which saves compiling the sources.
         for name, content in CoreSimulation.files().items():
             if name != "Package.swift":
-                pathlib.Path(scratch, name.replace("/", "-")).write_bytes(content)
+                code = content.replace(b"@testable import CoreSupport", b"")
+                pathlib.Path(scratch, name.replace("/", "-")).write_bytes(code)
         command = [
             "swiftc",
             "-typecheck",

@@ -1,7 +1,7 @@
-"""Type-checks each folder of Core, Sync and Service with only the folders that it may use.
+"""Type-checks each folder of Core, the client library and Service with only the folders that it may use.
 
-This finds a wrong reference that names no type, such as one to a member of an extension. The modules that these three
-import come from the latest build.
+This finds a wrong reference that names no type, such as one to a member of an extension. The imported modules
+come from the latest build.
 """
 
 import itertools
@@ -13,18 +13,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from builds import runtime_directory
-from folder_order import CORE, FOLDERS, LAYERS, folder_of, in_order
+from folder_order import CORE, EXPORTS, FILES, FOLDERS, LAYERS, MACHINES, folder_of, in_order
 
 ROOT = Path(__file__).resolve().parents[3]
-SYNC = "Sources/StreamDiffSync"
-SERVICE = "Sources/StreamDiffService"
+ORDERED = [f"Sources/StreamDiff{name}" for name in ("Session", "Files", "Deploy", "Publish", "Service")]
 ERROR = re.compile(r"^(?:\S+:\d+:\d+|<unknown>:0): error: .*", re.MULTILINE)
 
 
 def built_modules() -> Path | None:
     """The folder of the latest build that has all modules below Service."""
     found = ROOT.glob(".build/*/Modules/StreamDiffStores.swiftmodule")
-    folders = [module.parent for module in found if module.with_stem("StreamDiffReplica").exists()]
+    others = ("StreamDiffReplica", "StreamDiffFiles", "StreamDiffSync")
+    folders = [module.parent for module in found if all(module.with_stem(name).exists() for name in others)]
     return max(folders, key=lambda folder: max(path.stat().st_mtime for path in folder.iterdir()), default=None)
 
 
@@ -60,11 +60,15 @@ def folder_faults(root: Path, target: str, folder: str, modules: Path) -> list[s
     folders = usable_folders(target)
     usable = folders[folder]
     command = type_checker(target, modules)
+    # Re-exports apply to every file. State machines must compile without them, from Core and the machines of Files.
+    is_machines = f"{target}/{folder}" in MACHINES
+    if is_machines and target != FILES:
+        command += map(str, sorted((root / FILES / "Machines").rglob("*.swift")))
     for path in sorted((root / target).rglob("*.swift")):
         home = folder_of(str(path.relative_to(root / target)), folders)
         if home == folder:
             command += ["-primary-file", str(path)]
-        elif home in usable or path.name == "Exports.swift":  # its imports apply to every file
+        elif home in usable or (path.name == EXPORTS and not is_machines):
             command.append(str(path))
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode == 0:
@@ -77,7 +81,9 @@ def check() -> list[str]:
     modules = built_modules()
     if modules is None:
         raise RuntimeError("the check of layers needs a build; run tools/build --debug")
-    jobs = [(target, folder) for target in (CORE, SYNC, SERVICE) for folder in usable_folders(target)]
+    jobs = [(CORE, layer) for layer in LAYERS]
+    # A module's last folder may use all others, so the build has checked it.
+    jobs += [(target, folder) for target in ORDERED for folder in FOLDERS[target][:-1]]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         faults = sum(pool.map(lambda job: folder_faults(ROOT, job[0], job[1], modules), jobs), [])
     if faults:

@@ -12,6 +12,8 @@ Sources = Mapping[str, str]
 
 # Pairs that look like the members of an object, in files that also write JSON.
 NOT_FIELDS = {"none", "zstd"}
+# The JSON in these folders belongs to stored data and to other programs.
+WITHOUT_FIELDS = ("StreamDiffSession/Stored", "StreamDiffFiles/Trees", "StreamDiffStores", "StreamDiffRepository")
 # The sources put some fields together from a name and one of these.
 FIELD_SUFFIXES = ("_base64", "_budget_ms", "_bytes", "_ms")
 # The files and the enums whose values are fields too.
@@ -40,7 +42,7 @@ def json_fields(sources: Sources) -> set[str]:
     """The names in pairs for `JSON.object`, in rows and tables of the status, and in JSON that is written as text."""
     fields = set()
     for path, text in sources.items():
-        if path.startswith(("StreamDiffSync/Trees", "StreamDiffStores", "StreamDiffRepository")) or "Tracing" in path:
+        if path.startswith(WITHOUT_FIELDS) or "Tracing" in path:
             continue
         if "jsonMembers" in text or ("JSON" in text and re.search(r"\bJSON\b", text)):
             fields.update(re.findall(r'(?<![\w\])>])\(\s*"([a-z]\w+)",(?!\s*"\w+"\))', text))

@@ -10,6 +10,7 @@ import os
 import re
 
 CORE = "Sources/StreamDiffCore"
+FILES = "Sources/StreamDiffFiles"
 # Layer -> the layers that it may use, besides Base.
 LAYERS = {
     "Base": [],
@@ -25,7 +26,10 @@ LAYERS = {
 }
 # Target -> its folders in order. A subfolder that is not listed counts as its parent.
 FOLDERS = {
-    "Sources/StreamDiffSync": ["Base", "Session", "Trees", "Client", "Transfer", "Deploy", "Release", "Receiving"],
+    "Sources/StreamDiffSession": ["Base", "Session", "Stored", "Client"],
+    FILES: ["Machines", "Trees", "Transfer", "Rounds", "Receiving"],
+    "Sources/StreamDiffDeploy": ["Machines", "Destination", "Rounds"],
+    "Sources/StreamDiffPublish": ["Machines", "Release"],
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
     "Sources/StreamDiffService": [
         "Replica",
@@ -49,6 +53,10 @@ FOLDERS = {
         "Server",
     ],
 }
+# The folders of state machines. They may use only Core and the machines of Files.
+MACHINES = [f"{target}/Machines" for target, folders in FOLDERS.items() if "Machines" in folders]
+# The file of a module's re-exports. It declares nothing, and so needs no folder.
+EXPORTS = "Exports.swift"
 ARCHITECTURE = "Sources/Documentation/Design/Architecture.md"
 
 TYPE = re.compile(r"(?<!import )\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")
@@ -137,7 +145,7 @@ def misplaced(files: dict[str, str], usable: dict[str, list[str]]) -> list[str]:
     `files` maps a path below the target to its text. `usable` maps each folder to those that it may use, itself included.
     """
     folders = {path: folder_of(path, usable) for path in sorted(files)}
-    strays = [path for path in folders if not folders[path]]
+    strays = [path for path in folders if not folders[path] and path != EXPORTS]
     remedy = "move it, or list its folder in tools/lib/checks/folder_order.py"
     faults = [f"{path}: lies in none of the folders {', '.join(usable)}; {remedy}" for path in strays]
     codes = {path: code_of(files[path]) for path in folders if folders[path]}

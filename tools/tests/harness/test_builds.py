@@ -103,7 +103,7 @@ def test_no_package_comes_from_an_edit_build(edit_build, tmp_path, monkeypatch):
 def test_a_wrong_flag_or_module_builds_nothing(flags, tmp_path, monkeypatch):
     monkeypatch.setenv("SWIFTPM_BUILD_DIR", str(tmp_path / "build"))
     done = subprocess.run([ROOT / "tools/build", *flags], capture_output=True, text=True, timeout=60)
-    assert done.returncode == 64 and ("usage" in done.stderr or "StreamDiffSync" in done.stderr)
+    assert done.returncode == 64 and ("usage" in done.stderr or "StreamDiffFiles" in done.stderr)
     assert not (tmp_path / "build").exists()
 
 

@@ -1,10 +1,11 @@
-"""tools/check refuses a reference from a folder of Core, Sync or Service to one that it may not use."""
+"""tools/check refuses a reference from a module's folder to one that it may not use."""
 
 import shutil
+from pathlib import Path
 
 import compiled_layers
 import folder_order
-from folder_order import ARCHITECTURE, CORE, LAYERS, in_layers, misplaced
+from folder_order import ARCHITECTURE, CORE, EXPORTS, FILES, LAYERS, in_layers, misplaced
 from streamdiff_tools import ROOT
 
 DECLARED = {
@@ -57,6 +58,8 @@ def compiler_faults(root, target, folders, path, code):
     """Copies some folders of a target, and type-checks the one that gets the new file."""
     for folder in folders:
         shutil.copytree(ROOT / target / folder, root / target / folder)
+    for exports in (ROOT / target).glob(EXPORTS):
+        shutil.copy(exports, root / target)
     (root / target / path).write_text(code)
     folder = folder_order.folder_of(path, compiled_layers.usable_folders(target))
     return compiled_layers.folder_faults(root, target, folder, compiled_layers.built_modules())
@@ -69,8 +72,15 @@ def test_the_compiler_finds_a_member_that_a_higher_layer_adds(tmp_path):
     assert "Raft/New.swift:1:" in fault and "has no member 'places'" in fault
 
 
-def test_the_compiler_finds_a_member_that_a_later_folder_of_sync_adds(tmp_path):
+def test_the_compiler_finds_a_member_that_a_later_folder_of_session_adds(tmp_path):
     code = "func isListed() -> Bool { Set<[UInt8]>().hasPath(of: []) }\n"
-    [fault] = compiler_faults(tmp_path, compiled_layers.SYNC, ["Base", "Session"], "Base/New.swift", code)
+    [fault] = compiler_faults(tmp_path, "Sources/StreamDiffSession", ["Base", "Session"], "Base/New.swift", code)
     assert fault.startswith("Base does not compile with only Base: ")
     assert "Base/New.swift:1:" in fault and "has no member 'hasPath'" in fault
+
+
+def test_the_compiler_finds_a_member_of_session_in_a_state_machine(tmp_path: Path) -> None:
+    shutil.copytree(ROOT / FILES / "Machines", tmp_path / FILES / "Machines")
+    code = "func isListed() -> Bool { Set<[UInt8]>().hasPath(of: []) }\n"
+    [fault] = compiler_faults(tmp_path, "Sources/StreamDiffPublish", ["Machines"], "Machines/New.swift", code)
+    assert "Machines/New.swift:1:" in fault and "has no member 'hasPath'" in fault

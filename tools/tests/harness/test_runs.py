@@ -26,7 +26,7 @@ PROGRAMS = dict.fromkeys(("tools/setup", "tools/build", "tools/check", "tools/py
 FILES = {
     ".gitignore": b".build\n",
     "Sources/Main.swift": b"",
-    "Tests/ServiceTests/Seeded.swift": b"testSize",
+    **{f"Tests/{target}Tests/Seeded{target}.swift": b"testSize" for target in ("Files", "Service", "Session")},
     "tools/lib/checks/slow_unit_tests.txt": b"Suite/slow\n",
 }
 
@@ -81,6 +81,11 @@ def test_only_a_passing_run_on_a_clean_tree_leaves_the_mark(checkout, flag):
     assert checkout.test(flag, failing="check layers*").returncode == 1 and not checkout.mark.exists()
     (checkout.root / "Sources/New.swift").touch()
     assert checkout.test(flag).returncode == 0 and not checkout.mark.exists()
+
+
+def test_all_seeds_run_in_the_targets_that_wait(checkout: Checkout) -> None:
+    assert checkout.test("--all").returncode == 0
+    assert any(call.endswith("--filter SeededFiles|SeededService|SeededSession") for call in checkout.calls())
 
 
 @pytest.mark.parametrize("flags", [["--quick"], ["--full", "hints"], ["--release"]])
