@@ -263,7 +263,7 @@ let package = Package(
 
 // Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of the state machines.
 let sweepsFully = Context.environment["STREAMDIFF_SWEEPS"] == "full"
-let sweeping: Set = ["CoreSupport", "CoreTests", "DeployTests", "PublishTests"]
+let sweeping: Set = ["CoreSupport", "CoreTests", "FilesTests", "DeployTests", "PublishTests"]
 for target in package.targets where target.isTest && !(sweepsFully && sweeping.contains(target.name)) {
   // A separate job for the module would expand the macros of the tests a second time.
   let flags = ["-Onone", "-no-emit-module-separately-wmo"]

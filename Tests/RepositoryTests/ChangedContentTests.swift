@@ -1,5 +1,5 @@
 import StreamDiffCore
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 @Suite struct ChangedContentTests {

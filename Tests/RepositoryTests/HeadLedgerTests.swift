@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 /// The object `ledger`, beside a head that other writers, crashes and release 0.9.0 change.

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 @Suite("Backups of many keyspaces")

@@ -14,49 +14,10 @@ import StreamDiffFiles
 
   private static let content = PeerOperation.content
 
-  struct Hostile: Sendable, CustomStringConvertible {
-    let description: String
-    let operations: [KeyOperation]
-  }
-
-  static let hostile: [Hostile] = hostilePaths + hostileRecords
-
-  private static let hostilePaths: [Hostile] = [
-    "..", "../out", "a/../../out", "/out", "a//out", "./out", "a/.", "", "/",
-    ".streamdiff-0123456789abcdef.part", String(repeating: "n", count: 256),
-  ].map { path in
-    let operations = [
-      PeerOperation.put("a/", PeerOperation.directory),
-      PeerOperation.put(path, PeerOperation.file([content])),
-      PeerOperation.piece(path, content),
-    ]
-    return Hostile(description: "the path '\(path.prefix(40))'", operations: operations)
-  }
-
-  private static let hostileRecords: [Hostile] = [
-    hostile("a NUL in a path", PeerOperation.put("o\u{0}ut", PeerOperation.file([content]))),
-    hostile(
-      "a piece without a record whose digest is not that of its key",
-      PeerOperation.piece("out", [1], named: content)),
-    hostile(
-      "a piece whose digest is not that of its key", PeerOperation.put("out", PeerOperation.file([content])),
-      PeerOperation.piece("out", [1], named: content)),
-    hostile("sizes that do not add up", PeerOperation.put("out", PeerOperation.file([content], size: 9))),
-    hostile("a directory's record at a file's path", PeerOperation.put("out", PeerOperation.directory)),
-    hostile(
-      "an unknown format", PeerOperation.put("out", [2] + Array(PeerOperation.file([content]).dropFirst()))),
-    hostile("an empty record", PeerOperation.put("out", [])),
-    hostile("a link without a target", PeerOperation.put("out", PeerOperation.link(""))),
-  ]
-
-  private static func hostile(_ description: String, _ operations: KeyOperation...) -> Hostile {
-    Hostile(description: description, operations: operations)
-  }
-
   @Test(
     "a path outside DEST and content that contradicts itself are refused, and nothing of them is written",
-    arguments: hostile)
-  func refused(_ hostile: Hostile) async throws {
+    arguments: HostilePut.all)
+  func refused(_ hostile: HostilePut) async throws {
     let sink = try await DirectorySink.open(dest)
     await #expect(throws: FileError.self) {
       try await apply(hostile.operations, to: sink)

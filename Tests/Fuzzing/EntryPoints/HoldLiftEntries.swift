@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffDeploy
 
 extension EntryPoints {
   /// Also takes the input for a path, which the line that a machine prints for it must cover.

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffDeploy
 import StreamDiffRepository
 
 extension EntryPoints {

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffDeploy
 
 extension EntryPoints {
   static let serviceUnit = EntryPoint(

@@ -1,6 +1,6 @@
 import StreamDiffCore
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 /// A signed repository in memory, and what each of its versions must contain.

@@ -1,6 +1,6 @@
 import Foundation
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 struct AWSSettingsTests {

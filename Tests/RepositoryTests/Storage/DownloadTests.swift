@@ -1,7 +1,7 @@
 import Foundation
 import StreamDiffCore
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Synchronization
 import Testing
 

@@ -1,7 +1,7 @@
 import Foundation
 import StreamDiffCore
 import StreamDiffRepository
-import StreamDiffSync
+import StreamDiffPublish
 import Testing
 
 /// The code of the `ObjectStoreError` that `body` throws, or `nil` if it succeeds.

@@ -162,7 +162,7 @@ private final class GatedFileSystem: FileSystem {
   func syncDirectory(_ path: String, _ point: SyncPoint) throws(StorageError) {
     try real.syncDirectory(path, point)
   }
-  func lock(_ path: String) throws(StorageError) -> any FileLock { try real.lock(path) }
+  func lock(_ path: String) throws(StorageError) -> any StreamDiffStorage.FileLock { try real.lock(path) }
   func space(at path: String) throws(StorageError) -> DiskSpace { try real.space(at: path) }
 }
 

@@ -17,8 +17,8 @@ import Testing
 
   @Test(
     "A server refuses the puts that a pull refuses, and accepts their deletion",
-    arguments: DirectorySinkTests.hostile)
-  func sameRule(_ hostile: DirectorySinkTests.Hostile) throws {
+    arguments: HostilePut.all)
+  func sameRule(_ hostile: HostilePut) throws {
     let puts = try EncodedOperations(hostile.operations)
     #expect(throws: SyncProtocolError.self) { try DirectoryPuts.check(puts, in: .default) }
     let deletions: [KeyOperation] = hostile.operations.map { KeyOperation(key: $0.key, change: .delete) }

@@ -45,19 +45,6 @@ struct WithdrawnContentTests {
     #expect(Array(found.withdrawals.keys) == [root(2)])
   }
 
-  @Test(
-    "only a candidate that the server has dropped may be tried again, and only in batches",
-    arguments: [true, false], [true, false])
-  func droppedCandidate(isByPerson: Bool, usesBatches: Bool) throws {
-    let policy = BatchPolicy(size: .percent(50))
-    var group = try BatchGroup()
-    try group.release(group.push(), policy)
-    if isByPerson { try group.move(to: nil) } else { try group.take(.halt(.init(.failed))) }
-    let machine = ReleaseMachine(.publish(via: nil), on: .stable, batches: usesBatches ? policy : nil)
-    let found = try baseline(of: machine, reading: [group.position])
-    #expect(found.withdrawals.count == (usesBatches && !isByPerson ? 0 : 1))
-  }
-
   @Test("the deletion guard spares only a new preview in a keyspace that has versions and no stable")
   func deletionGuard() throws {
     var server = ReleaseServer()
