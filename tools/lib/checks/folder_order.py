@@ -27,7 +27,7 @@ LAYERS = {
 # Target -> its folders in order. A subfolder that is not listed counts as its parent.
 FOLDERS = {
     "Sources/StreamDiffSession": ["Base", "Session", "Stored", "Client"],
-    FILES: ["Machines", "Trees", "Transfer", "Rounds", "Receiving"],
+    FILES: ["Machines", "Trees", "Transfer", "Receiving"],
     "Sources/StreamDiffDeploy": ["Machines", "Destination", "Rounds"],
     "Sources/StreamDiffPublish": ["Machines", "Release"],
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
