@@ -146,6 +146,12 @@ struct Pull: NamedCommand {
 
   func validate() throws {
     guard first != nil else { throw ValidationError("Missing expected argument '<dest>'") }
+    if second == nil, keyspace.given == nil, repository.repo == nil, !PathText.exists(dest.text),
+      dest.text.contains(":"),
+      (try? ChannelSelection.parse(dest.text)) != nil
+    {
+      throw ValidationError("DEST is missing: streamdiff pull \(dest.text) DEST")
+    }
     try validateSource(named: try selection)
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }

@@ -137,7 +137,7 @@ package struct RepositoryPull: Sendable {
       throw RepositoryError(
         .notFound,
         "v\(manifest.version) of \(repository.store.address) has \(problem)"
-          + (names.isEmpty ? "" : ": choose one of \(list)\(more) with --keyspace"))
+          + (names.isEmpty ? "" : ": choose one of \(list)\(more) as NAME"))
     }
     let name = "backup v\(manifest.version)"
     var choice = Choice(

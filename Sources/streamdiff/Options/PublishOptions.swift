@@ -34,7 +34,8 @@ struct PublishOptions: ParsableArguments {
   func mentionChannels(after version: PublishedVersion) {
     guard Output.isTerminal, tag == nil, version.number == 1, version.isNew else { return }
     Output.complain(
-      "v1 is on no channel: if machines are to follow stable, use `publish`, or `version tag v1 stable`")
+      "v1 is on no channel: if machines are to follow stable, use `publish`, or for keys `version tag v1 stable`"
+    )
   }
 
   private var condition: RootCondition? {

@@ -9,7 +9,7 @@ struct StoredSourceOptions: ParsableArguments {
   @OptionGroup var keys: RepositoryReadKeys
   @OptionGroup var web: WebServerOptions
   @Option(
-    help: ArgumentHelp("Take only the content that has this root.", valueName: "hex"),
+    help: ArgumentHelp("Take only the content of the repository that has this root.", valueName: "hex"),
     transform: { text in
       guard let root = Digest(hex: text) else { throw ValidationError("a root has 64 hexadecimal digits") }
       return root

@@ -12,7 +12,7 @@ struct ChannelSelection {
 
   static func parse(_ text: String) throws -> ChannelSelection {
     if text.contains(":"), let port = text.split(separator: ":").last, UInt16(port) != nil {
-      throw ValidationError("a channel is not a number; name a server with --server")
+      throw ValidationError("a channel is not a number; name a server with --server \(printable(text.utf8))")
     }
     let reference = try ChannelReference.parse(text)
     return ChannelSelection(

@@ -267,12 +267,16 @@ struct Deploy: AsyncParsableCommand {
       Output.complain(hold.detail)
       throw Exit.refused
     } catch {
-      let missingChannel = await missingChannel(runner.tag, after: error, on: connection)
-      let code = connection.exit(after: missingChannel ?? error, in: target.keyspace)
-      let failure = ClientFailure(error)
-      if selection.channel == nil, runner.tag != nil,
-        missingChannel != nil || failure.isNotVersioned || source.from != nil && failure.cause == .missing
+      var failure = ClientFailure(error)
+      var lacksStable: Bool = failure.isNotVersioned || failure.detail.contains("has no tag stable")
+      if let channel = runner.tag, let log = await log(after: error, on: connection),
+        !log.versions.flatMap(\.tags).contains("\(channel)")
       {
+        failure = ClientFailure(.failed, "\(target.keyspace) has no channel \(channel)").with(.listVersions)
+        lacksStable = log.defaultVersion == .newest
+      }
+      let code = connection.exit(after: error is ExitCode ? error : failure, in: target.keyspace)
+      if lacksStable, selection.channel == nil, runner.tag != nil {
         Output.complain("without the channel stable, --or-newest deploys the newest content")
       }
       throw code
@@ -280,19 +284,13 @@ struct Deploy: AsyncParsableCommand {
   }
 
   /// A server gives no typed reason for an unknown channel, and its advice lacks this connection's flags.
-  private func missingChannel(_ channel: VersionTag?, after error: any Error, on connection: Connection) async
-    -> ClientFailure?
-  {
-    guard let channel, singleRun != nil, connection.repository == nil, let failure = error as? ClientFailure,
+  private func log(after error: any Error, on connection: Connection) async -> VersionLog? {
+    guard singleRun != nil, connection.repository == nil, let failure = error as? ClientFailure,
       failure.kind == .failed, failure.missingKeyspace == nil
     else { return nil }
-    let log: VersionLog? = try? await withDeadline(.now + .seconds(2)) {
-      try await connection.withClient {
-        try await $0.versions(of: target.keyspace).log()
-      }
+    return try? await withDeadline(.now + .seconds(2)) {
+      try await connection.withClient { try await $0.versions(of: target.keyspace).log() }
     }
-    guard let log, !log.versions.flatMap(\.tags).contains("\(channel)") else { return nil }
-    return ClientFailure(.failed, "\(target.keyspace) has no channel \(channel)").with(.listVersions)
   }
 
   private func changeService() async throws {

@@ -51,6 +51,13 @@ def await_version(machine, number):
     machine.wait_until(lambda: [each["version"] for each in machine.lines()[-1:]] == [number], f"v{number}")
 
 
+def test_or_newest_is_not_offered_after_stable_was_removed(site):
+    site.publish(1)
+    run("version", "untag", "stable", "--in", "site", server=site.server)
+    said = site.deploy("--once", code=1).stderr
+    assert "no channel stable" in said and "--or-newest" not in said
+
+
 def test_a_bare_name_never_takes_a_canary(site):
     site.publish(1, "canary")
     assert "--or-newest" in site.deploy("--once", code=1).stderr

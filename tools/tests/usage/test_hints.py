@@ -33,6 +33,7 @@ def name(server):
         ("push x site more", "streamdiff push SOURCE NAME"),
         ("certs init x --valid-for 1y", "as in 365d"),
         ("push site example.com:7400", "--server example.com:7400"),
+        ("pull site:canary", "streamdiff pull site:canary DEST"),
         ("pull [::1]:7400 site", "--server [::1]:7400"),
         ("--remote l ls", "Options follow the command"),
         ("--server=127.0.0.1:1 ls", "Options follow the command"),

@@ -131,7 +131,9 @@ def test_the_reference_describes_the_json_of_the_former_release():
     """test_compatibility.py does the same for what this build prints."""
     recorded = (ROOT / "Tests/Fixtures" / FORMER_COMMIT / "json-fields.txt").read_text().splitlines()
     removed = announced((ROOT / "CHANGELOG.md").read_text(), FORMER_RELEASE)
-    kept = [line for line in recorded if not line.startswith(tuple(name for name in removed if " $" in name))]
+    commands = [f"{name.removeprefix('streamdiff ')} $" for name in removed if name.startswith("streamdiff ")]
+    gone = (*commands, *(name for name in removed if " $" in name))
+    kept = [line for line in recorded if not line.startswith(gone)]
     planted = ["new $.index", "put $.undo_version"]
     assert undescribed(REFERENCE, kept + planted) == planted
 

@@ -163,7 +163,8 @@ def test_a_watch_reports_the_moves_of_stable_and_resumes_after_a_scan(server, tm
                 cache[event["key"]] = event["value"]
         return cache
 
-    push_keys(server, good, "--atomic", "--tag=stable")
+    push_keys(server, good, "--atomic")
+    run("version", "tag", "v1", "stable", "--move", server=server)
     push_keys(server, {"a": "canary"}, "--atomic", "--tag=canary")
     scan = run_json("scan", server=server)
     assert {each["key"]: each["value"] for each in scan["entries"]} == good

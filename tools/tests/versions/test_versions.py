@@ -278,7 +278,7 @@ def test_a_revert_whose_answer_is_lost_does_not_undo_a_later_push(server, tmp_pa
     lost = []
 
     def lose_first_answer(method, context):
-        if not lost:
+        if method.endswith("/Revert") and not lost:
             lost.append(publish(server, tmp_path / "v2"))
             context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
 

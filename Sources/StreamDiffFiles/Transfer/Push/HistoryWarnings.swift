@@ -35,7 +35,7 @@ package struct HistoryWarnings: Sendable {
       let place = !version.isNew && version.missedChannels == [.stable] ? "not on stable" : "on no channel"
       return [
         "v\(version.number) is \(place), so machines that follow \(names.joined(separator: " or ")) do not get it\(readers): "
-          + "use `publish`, or `version tag v\(version.number) \(names.count == 1 ? names[0] : "CHANNEL") --move`"
+          + "use `publish`, or for keys `version tag v\(version.number) \(names.count == 1 ? names[0] : "CHANNEL") --move`"
       ]
     }
     let stable = await log()?.versions.first { $0.tags.contains(VersionTag.stable.description) }

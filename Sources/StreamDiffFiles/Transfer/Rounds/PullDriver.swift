@@ -71,6 +71,14 @@ package struct PullDriver: Sendable {
   /// Repeats the round under the lock, so that it reads the source and DEST as the previous holder has left them.
   private func pull(waitingFor claim: DestinationClaim, _ channel: ChannelMemory?) async throws -> PullResult
   {
+    // A layout notices by itself if another pull has come before its lock, so a free DEST costs no second round.
+    if job.options.layout != nil, !job.options.isDryRun {
+      var direct: PullDriver = self
+      direct.job.claim = nil
+      do { return try await direct.pullOnce(channel) } catch
+        where ClientFailure(error).cause == .destinationLocked
+      {}
+    }
     var waiter = LockWaiter(for: claim, on: job.destination, limit: job.options.lockWait, observer)
     while true {
       do {

@@ -28,7 +28,7 @@ package struct PullJob: Sendable {
   /// Its error fails the round.
   let beforeRound: @Sendable () async throws -> Void
   /// Set for a single pull that waits for the lock of its destination.
-  package let claim: DestinationClaim?
+  package var claim: DestinationClaim?
   let inputKeeper: InputKeeper = InputKeeper()
   let unsavedRecord: PullRecordStore.Memory = PullRecordStore.Memory()
   /// The times of the machine count from here.
