@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// Extends the lock of a deployment to other hosts. All functions block.
 ///

@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// The link through which a web server finds the assets of the former version. All functions block.
 ///

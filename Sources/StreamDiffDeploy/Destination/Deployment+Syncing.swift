@@ -1,6 +1,5 @@
 import CLinux
 import Glibc
-import StreamDiffCore
 
 /// Makes changes durable, if possible without waiting for the application's writes. All functions block.
 ///

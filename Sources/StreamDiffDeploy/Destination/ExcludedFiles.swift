@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// The entries of a tree that `--exclude` passes on to the next tree, at one moment. Calls block.
 ///

@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// How the files and links of a kept tree differ from those of the current one.
 struct TreeDifference: Sendable {

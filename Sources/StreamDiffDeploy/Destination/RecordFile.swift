@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, `trial` for its `TrialRecord`, `failures`
 /// for its `FailureRecord`, and `runs` for its `RunRecord`; also `channel`, for `ChannelMemory`, and `machine`, for

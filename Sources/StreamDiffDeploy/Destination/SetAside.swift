@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// `DEST/set-aside`, which keeps the application's files of removed trees that have no other copy. Calls block.
 struct SetAside {

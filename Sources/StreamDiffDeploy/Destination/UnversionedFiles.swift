@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// `DEST/set-aside/unversioned`, which holds what remains of each tree after a pull has removed all but its `Leftovers`.
 /// Calls block.

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// What the health checks say about the service, on the live tree and across switches.
 package struct ServiceMonitor: Sendable {
   /// `nil` unless the service has started on the current tree.

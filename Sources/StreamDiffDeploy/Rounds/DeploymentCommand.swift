@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 /// Runs `DeploymentOptions.check` or `activate`, so that one that hangs does not hold the next version back.
 ///

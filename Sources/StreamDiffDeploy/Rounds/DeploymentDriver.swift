@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// Runs the rounds of a deployment. A `DeploymentMachine` decides each step, and a `PullRound` performs it.

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 extension HealthCheck {
   /// Runs `activate`, and then the check until it succeeds. A dropped candidate gets no more time.

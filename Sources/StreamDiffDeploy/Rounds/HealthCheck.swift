@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// The command that tells whether the service on a tree works.
 ///
 /// After `--exec`, a machine repeats it until it succeeds or `--exec-timeout` has passed, which begins again at each

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// What a round must know about an action before it performs it.
 extension DeploymentMachine.Action {
   /// The cache of a large tree takes time to write. A switch does not wait for that, and the steps after it change the stamps.

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 /// Performs the actions of a `DeploymentMachine` for one round, and holds what one action leaves for the next.
 struct PullRound: Sendable {

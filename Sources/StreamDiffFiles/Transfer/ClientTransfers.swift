@@ -1,5 +1,4 @@
 public import StreamDiffCore
-import StreamDiffTransport
 
 extension StreamDiffClient {
   /// Makes a keyspace equal to a directory or a file of NDJSON.

@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 
 /// The side of a push, pull or verification that is not the keyspace.
 package enum TransferLocation: Sendable {

@@ -1,5 +1,4 @@
 package import StreamDiffCore
-import StreamDiffWire
 
 /// Brings channels back from a backup, with one release for each. It makes every check before the first of them.
 ///

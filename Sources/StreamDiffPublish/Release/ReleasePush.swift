@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 /// The push of a release. It scans the source at once, but sends only after it has its baseline.
 final class ReleasePush: Sendable {

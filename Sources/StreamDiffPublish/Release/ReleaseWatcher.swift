@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// The waits of a release, with their progress.

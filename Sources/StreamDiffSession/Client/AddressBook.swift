@@ -1,4 +1,3 @@
-import NIOCore
 import StreamDiffCore
 package import StreamDiffTransport
 import StreamDiffWire

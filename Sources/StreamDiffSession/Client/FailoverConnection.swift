@@ -1,8 +1,6 @@
-import NIOCore
 import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
-import Synchronization
 
 /// What a client tells while it works, for a person who waits.
 public enum ClientNotice: Sendable {

@@ -1,4 +1,3 @@
-import NIOCore
 package import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire

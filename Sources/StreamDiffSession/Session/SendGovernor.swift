@@ -1,5 +1,4 @@
 import StreamDiffCore
-import Synchronization
 
 /// Makes sessions wait for what a `Governor` lets them send. One for all sending sessions of a server; one for those of a
 /// client.

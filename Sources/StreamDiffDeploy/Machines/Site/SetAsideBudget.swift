@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// Bytes and inodes of a file system. A disk is full when it lacks either.
 package struct DiskAmount: Hashable, Sendable {
   package var bytes: Int

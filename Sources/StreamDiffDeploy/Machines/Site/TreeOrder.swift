@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// The order in which the trees of a deployment were last live. It is that of their serial numbers until a rollback switches to a
 /// kept tree. That switch records the order, and the trees that are built later come before all recorded ones.
 ///

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// The disk space of a tree that is linked from the current one and then updated.
 package struct TreeSpaceEstimate: Sendable {
   private static let blockBytes: Int = 4096

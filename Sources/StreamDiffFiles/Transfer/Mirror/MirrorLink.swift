@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffWire
 
 /// What the calls of one mirror process share.
 final class MirrorLink: Sendable {

@@ -1,5 +1,4 @@
 public import StreamDiffCore
-import StreamDiffTransport
 import StreamDiffWire
 
 /// The choices of a mirror.

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import StreamDiffWire
 
 /// Copies one subject. It connects the source to the target, and again after each failure that another attempt may cure.

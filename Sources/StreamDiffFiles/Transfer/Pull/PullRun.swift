@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// A pull's options, and what its driver and its round have added for a transfer.
 package struct PullRun: Sendable {
   package var options: PullOptions

@@ -1,4 +1,3 @@
-import StreamDiffCore
 import Synchronization
 
 /// Looks for `TimestampBytecode` in the scans of a push, and warns of it once.

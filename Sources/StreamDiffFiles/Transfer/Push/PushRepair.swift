@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffWire
 
 /// Heals the damage that a server reports to a push, from the source of that push.
 struct PushRepair {

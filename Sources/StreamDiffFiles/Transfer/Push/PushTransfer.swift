@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffWire
 
 /// The steps of a push that deal with its source: the scan, the checks before a session, and the warnings after it.
 struct PushTransfer {

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// Runs the rounds of a pull that writes in place, for a `CopyMachine`.

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 /// Runs a pull from any source, once or continuously. A `CopyDriver` or the driver of a `PullLayout` runs each round, and
 /// `FollowPolicy` decides what follows it. Each round compares Merkle trees, so no position in the source's log has to be stored.

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// An arrangement of DEST other than a plain copy. A caller gives one to its pull, in `PullOptions.layout`.
 package protocol PullLayout: Sendable {
   /// Whether a follower keeps its content and retries after any failure.

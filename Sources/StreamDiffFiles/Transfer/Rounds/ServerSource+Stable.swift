@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 /// Applies `DefaultVersion` for a pull that names no version, and outlasts one read.
 extension ServerSource {

@@ -1,6 +1,5 @@
 import CLinux
 package import Glibc
-import StreamDiffCore
 
 /// Records the links and unlinks that a pull makes, because each of them changes a file's stamp.
 ///

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 extension DeletionTally {
   /// Counts the files and links that a pull is about to remove.
   ///

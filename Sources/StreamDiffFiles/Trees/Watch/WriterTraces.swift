@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// What inotify has shown of the writers of files. It is all that a process can learn about the files of other users.
 ///
 /// A following push waits for the close of such a file. If it has not watched the file from the start, it waits for a

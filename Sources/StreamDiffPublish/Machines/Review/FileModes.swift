@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// Counts the files of a tree that other users cannot read, and those that everybody may write.
 package struct FileModes: Sendable {
   /// The number of private files whose former modes stand for those of all.

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 extension SourceFacts.IndexPage {
   /// As many as Linux follows.
   private static let maximumLinks: Int = 40

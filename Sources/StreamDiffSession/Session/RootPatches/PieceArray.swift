@@ -1,4 +1,3 @@
-import StreamDiffCore
 import Synchronization
 
 /// A list of pieces that need not fit in memory. The list of a stored file can stay in its pages, and a growing list moves

@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// Scans entries in key order into `ScanBlocks`, several blocks at a time.
 ///
 /// It stops at the first entry that it cannot read, and when the session ends. The ordinary scan then reads the entries

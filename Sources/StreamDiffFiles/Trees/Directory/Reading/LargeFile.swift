@@ -1,4 +1,3 @@
-import StreamDiffCore
 import Synchronization
 
 /// A file that several threads scan together. Each cut depends on the one before, so the threads take turns to read and

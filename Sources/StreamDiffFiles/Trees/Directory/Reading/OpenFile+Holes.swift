@@ -1,6 +1,5 @@
 import CLinux
 import Glibc
-import StreamDiffCore
 
 /// Reading a hole makes the kernel fill its page cache with zeros, and evicts what other programs need.
 extension OpenFile {

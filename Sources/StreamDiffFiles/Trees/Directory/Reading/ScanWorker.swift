@@ -1,5 +1,3 @@
-import StreamDiffCore
-
 /// One thread's part of a scan. Small files wait until their pieces fill a batch. Not thread-safe.
 struct ScanWorker: ~Copyable {
   /// An entry or the reason why it is missing, with the number that the caller gave it.

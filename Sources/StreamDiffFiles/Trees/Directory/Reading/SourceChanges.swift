@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 import Synchronization
 
 /// The entries of a directory that changed between its scan and the moment at which a session sent them.

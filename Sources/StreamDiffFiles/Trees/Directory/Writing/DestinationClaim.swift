@@ -1,5 +1,4 @@
 import Glibc
-import StreamDiffCore
 import Synchronization
 
 /// The lock of a pull that waits for its destination, held across a whole round.

@@ -1,6 +1,5 @@
 import CLinux
 import Glibc
-import StreamDiffCore
 
 /// What a pull has changed on disk since its last sync. A few changes are synced one by one, because `syncfs` also waits
 /// for the writes of other programs. Many changes share one `syncfs` for each file system.
