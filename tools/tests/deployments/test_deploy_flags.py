@@ -53,7 +53,7 @@ def await_version(machine, number):
 
 def test_or_newest_is_not_offered_after_stable_was_removed(site):
     site.publish(1)
-    run("version", "untag", "stable", "--in", "site", server=site.server)
+    run("version", "untag", "stable", "--in", "site", "--yes", server=site.server)
     said = site.deploy("--once", code=1).stderr
     assert "no channel stable" in said and "--or-newest" not in said
 
