@@ -27,7 +27,7 @@ struct Push: NamedCommand {
       Deletions come last, after SOURCE has been read. A push that would delete more than half of the files \
       or entries in the keyspace, by number or for files by size, or anything because SOURCE is empty, \
       changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
-      changing, are listed, and all others are sent; the push then deletes nothing, and exits with 1.
+      changing, are listed and keep their copies in the keyspace; the push completes without them, and exits with 1.
 
       The producer of a pipe can die halfway, so a push from "-" deletes only with --delete. Without --delete or \
       --no-delete, it lists the keys that it has kept, and exits with 2 if there are any.
@@ -45,9 +45,10 @@ struct Push: NamedCommand {
       to, as a snapshot of the Hugging Face cache needs. Dead links, loops and links to this command's credentials \
       then count as unreadable. Any other file that you can read may be sent, so use it only on a SOURCE that you trust.
 
-      A file that is open for writing, and a SQLite database with changes in its log, are listed and not sent; the exit \
-      code is 2, and --atomic publishes nothing. Without --atomic, an open file that has only grown is sent. --allow \
-      open-files and --allow databases send them as they are.
+      A file that is open for writing is listed and not sent, unless it has been idle for a minute and is no shorter than \
+      its copy; the exit code is 2, and --atomic publishes nothing. Without --atomic, an open file that has only grown is \
+      sent. A SQLite database is sent together with its -wal and -journal files, unless one of them changes meanwhile or \
+      is left out. --allow open-files and --allow databases send such files as they are.
 
       The push exits with 5 before any change for these dangers, unless --allow names them:
         ignored        a file that SOURCE/.streamdiffignore names; give
@@ -332,9 +333,7 @@ struct Push: NamedCommand {
     Output.complain(
       "the input lacks \(keys.count) of the keyspace's keys. They stay, because a pipe may end early; give --delete to "
         + "delete them, or --no-delete to keep them:")
-    for key in keys.prefix(PlanSummary.listed) { Output.note("  \(printable(key))\n") }
-    let more = keys.count - PlanSummary.listed
-    if more > 0 { Output.note("  and \(more) more\n") }
+    list(keys, limit: PlanSummary.listed) { printable($0) }
   }
 
   private func complain(ofHeld files: [HeldFile]) {
@@ -342,22 +341,24 @@ struct Push: NamedCommand {
     Output.complain(
       "these files are not sent, because their copies might be incomplete, and the keyspace keeps what it has of them; "
         + "\(HeldFile.remedy(for: files)):")
-    for file in files.prefix(PlanSummary.listed) {
-      Output.note("  \(printable(file.path)): \(file.reason)\n")
-    }
-    let more = files.count - PlanSummary.listed
-    if more > 0 { Output.note("  and \(more) more\n") }
+    list(files, limit: skippedLimit) { "\(printable($0.path)): \($0.reason)" }
   }
 
   private func complain(of unread: [UnreadEntry]) {
     guard !unread.isEmpty else { return }
     Output.complain(
-      "could not read \(unread.count) of SOURCE; all others \(flags.dryRun ? "would be" : "were") sent, and what SOURCE "
-        + "lacks \(flags.dryRun ? "would stay" : "stays"):")
-    for entry in unread.prefix(PlanSummary.listed) {
-      Output.note("  \(printable(entry.path)): \(entry.error.detail)\n")
-    }
-    let more = unread.count - PlanSummary.listed
-    if more > 0 { Output.note("  and \(more) more\n") }
+      "could not read \(unread.count) of SOURCE; the keyspace keeps what it has of them, and all others "
+        + "\(flags.dryRun ? "would be" : "were") sent:")
+    list(unread, limit: skippedLimit) { "\(printable($0.path)): \($0.error.detail)" }
+  }
+
+  /// A nightly push beside a busy program must not fill the mail from cron.
+  private var skippedLimit: Int { flags.verbose || flags.dryRun ? PlanSummary.listed : 5 }
+
+  private func list<Item>(_ items: [Item], limit: Int, as line: (Item) -> String) {
+    for item in items.prefix(limit) { Output.note("  \(line(item))\n") }
+    guard items.count > limit else { return }
+    Output.note(
+      "  and \(items.count - limit) more\(limit < PlanSummary.listed ? ", which --verbose lists" : "")\n")
   }
 }

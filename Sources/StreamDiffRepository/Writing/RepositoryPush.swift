@@ -81,7 +81,7 @@ package final class RepositoryPush: PushClient {
     guard let previous = latest.manifest?[keyspace] else { return nil }
     let content = try await writer.cache.content(
       of: previous, layers: previous.layers.count, in: latest.catalog)
-    return try await pool.run { try content.fileSizes(of: paths) }
+    return try await pool.run { try content.fileSizes(of: paths.filter(content.hasRecord)) }
   }
 
   package func withdrawal(of root: Digest, from tag: VersionTag, in keyspace: KeyspaceName) async throws

@@ -43,13 +43,13 @@ final class PushMarker: Sendable {
     for command in replica.store.markingInheritedPush(to: keyspace, session: .random()) {
       _ = try await replica.propose(command)
     }
-    return sender.canComplete && sender.pushState.isUnfinished != (mark != nil)
+    return sender.pushState.isUnfinished != (mark != nil)
   }
 
   /// - Parameter isEqual: whether the keyspace has the sender's root already, which completes the push.
   func opened(for sender: Hello, fence: LogIndex, isEqual: Bool) async throws {
     state.withLock { $0.sender = sender }
-    guard isEqual, sender.canComplete else { return }
+    guard isEqual else { return }
     try await complete(as: sender.pushState, fence: fence)
   }
 
@@ -82,7 +82,7 @@ final class PushMarker: Sendable {
   /// until it finds nothing else.
   func willSeal(fence: LogIndex) async throws {
     let (sender, hasChanged) = state.withLock { ($0.sender, exchange(&$0.hasChanged, with: false)) }
-    guard isActive, let sender, sender.canComplete else { return }
+    guard isActive, let sender else { return }
     if hasChanged, let root = sender.root, try await currentRoot() != root { return }
     try await complete(as: sender.pushState, fence: fence, waits: false)
   }
@@ -137,9 +137,4 @@ final class PushMarker: Sendable {
     let view = try await replica.appliedView(refreshing: keyspace)
     return try ReplicaContent(view, keyspace: keyspace).tree.root
   }
-}
-
-extension Hello {
-  /// A sender that could not read some files leaves their former versions in the keyspace.
-  fileprivate var canComplete: Bool { publish?.isIncomplete != true }
 }

@@ -4,6 +4,7 @@ public import StreamDiffCore
 /// the receiver as it was or as it is to be:
 ///
 /// - a file's parts and pieces, then its record: the record switches it from old to new;
+/// - the records of a SQLite database and of its side files together, after all their content;
 /// - deletions at the end of the round (`SortedOperations.Stage`);
 /// - where a directory takes the name of a file, or a file that of a directory, the old goes before the new comes. For a
 ///   moment there is nothing of that name, and never both.
@@ -22,6 +23,8 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   /// The path whose record is deleted: what follows under it goes or stays with it.
   private var deleted: [UInt8]?
   private var isDeletionSkipped = false
+  /// Whether `deleted` is a former side file of a database, which the guard does not count.
+  private var isDeletedSideFile: Bool = false
   /// Directories to delete unless something beneath them stays; each lies in the one before.
   private var directories: [PlannedOperation] = []
   /// The last directory that was found to be free of a file of the source.
@@ -84,6 +87,8 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     } else if let deleted, path.elementsEqual(deleted) {
       if isDeletionSkipped {
         sorted.skipped += 1
+      } else if isDeletedSideFile {
+        sorted.later.append((operation, .contents))
       } else {
         delete(operation, isFile: false, .contents, into: &sorted)
       }
@@ -103,7 +108,10 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     let isFile = !DirectoryKey.isDirectory(path)
     if isFile { deletions.extra += 1 }
     deleted = path
-    isDeletionSkipped = rules.leavesAlone(path)
+    // SQLite would apply an old log to the new database, so nothing spares it. A release leaves the decision to its guard.
+    let database = rules.succession == .push ? SQLiteUnit.database(ofSideFile: path) : nil
+    isDeletedSideFile = try database.map(source.hasDatabase) ?? false
+    isDeletionSkipped = !isDeletedSideFile && rules.leavesAlone(path)
     if isDeletionSkipped, isFile, try source.hasRecord(of: path + [UInt8(ascii: "/")]) {
       guard !rules.exclusions.contains(path) else {
         throw SyncLocalError(
@@ -131,7 +139,10 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
       isDeletionSkipped = false
     }
     names.deletes(path)
-    if isFile {
+    if let database, isDeletedSideFile {
+      names.changesSideFile(of: database)
+      sorted.later.append((operation, .databases))
+    } else if isFile {
       delete(operation, isFile: true, .removals, into: &sorted)
     } else {
       directories.append(operation)
@@ -166,6 +177,8 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private func send(_ released: TakenNames.Released, into sorted: inout SortedOperations) {
     if released.replaces {
       sorted.later.append((released.record, .replacements))
+    } else if released.isOfDatabase {
+      sorted.later.append((released.record, .databases))
     } else {
       sorted.now.append((released.record, false))
     }
@@ -179,14 +192,16 @@ private struct TakenNames {
     var record: PlannedOperation
     /// Whether it has to wait until what had its name is gone.
     var replaces: Bool
+    /// Whether it is a side file, or a database with a side file that changes.
+    var isOfDatabase: Bool = false
   }
 
   /// Files to be deleted, each path the beginning of the next.
   private var deletedFiles: [[UInt8]] = []
   /// The directory that takes a file's name: all beneath it waits with it.
   private var newDirectory: [UInt8]?
-  /// Files that are new to the receiver, each path the beginning of the next: until all that could lie in a directory
-  /// of their name has been seen, nobody knows whether there is one.
+  /// Files that are put, each path the beginning of the next. They wait until all paths that begin with theirs have been
+  /// seen: those show whether the receiver has a directory of that name, and whether a side file changes.
   private var newFiles: [Released] = []
 
   /// Notes that all operations on paths before `path` have been seen; `nil`: on all.
@@ -211,17 +226,26 @@ private struct TakenNames {
     if !DirectoryKey.isDirectory(path) { deletedFiles.append(path) }
   }
 
+  mutating func changesSideFile(of database: [UInt8]) {
+    let key = DirectoryKey.record(database)
+    if let index = newFiles.firstIndex(where: { $0.record.key == key }) {
+      newFiles[index].isOfDatabase = true
+    }
+  }
+
   /// Notes that `record` is put.
   /// - Returns: the record, once it is known whether it replaces something.
   mutating func takes(_ record: PlannedOperation) -> Released? {
     let path = DirectoryKey.path(of: record.key)
     if newDirectory.map({ path.starts(with: $0) }) == true { return Released(record: record, replaces: true) }
-    guard record.expectation == .absent else { return Released(record: record, replaces: false) }
     guard path.isEmpty || path.last == UInt8(ascii: "/") else {
-      newFiles.append(Released(record: record, replaces: false))
+      let database = SQLiteUnit.database(ofSideFile: path)
+      if let database { changesSideFile(of: database) }
+      newFiles.append(Released(record: record, replaces: false, isOfDatabase: database != nil))
       return nil
     }
-    guard deletedFiles.contains(where: { $0.elementsEqual(path.dropLast()) }) else {
+    guard record.expectation == .absent, deletedFiles.contains(where: { $0.elementsEqual(path.dropLast()) })
+    else {
       return Released(record: record, replaces: false)
     }
     newDirectory = Array(path)

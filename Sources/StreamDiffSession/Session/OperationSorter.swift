@@ -19,6 +19,8 @@ public struct SortedOperations {
   /// Parts of the end of a round, in their order: by then every value of the round has been read, so that a source that
   /// cannot be read or has changed deletes nothing.
   public enum Stage: Int, CaseIterable, Sendable {
+    /// The records of SQLite databases and their side files, where a side file changes.
+    case databases
     /// Entries that go: what a directory holds before the directory.
     case removals
     /// Records whose names a removal has made free, a directory before what it holds.

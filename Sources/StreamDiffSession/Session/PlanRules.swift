@@ -22,9 +22,12 @@ public struct PlanRules: Sendable {
 
   package var order: Order = .contentFirst
   package var deletions: SyncOptions.Deletions = .guarded
-  /// Deletes only what has the name of something else in the source, such as a directory that has become a file. For a source
-  /// that could not be read completely.
+  /// Deletes only what has the name of something else in the source, such as a directory that has become a file. For the
+  /// receiver of a patch, which does not know `skipped`.
   package var sparesOthers: Bool = false
+  /// The names that the source has, but does not send. The receiver keeps them, everything below them, and their SQLite
+  /// side files. No name ends in "/".
+  package var skipped: Set<[UInt8]> = []
   /// Paths that are left as they are at the receiver; the source lacks them.
   package var exclusions: Exclusions = .none
   /// One for all sessions of a push.
@@ -42,7 +45,15 @@ public struct PlanRules: Sendable {
 
   /// Whether the receiver keeps what it has at `path`, although the source lacks it.
   func leavesAlone(_ path: some Collection<UInt8>) -> Bool {
-    deletions == .none || sparesOthers || exclusions.contains(path)
+    deletions == .none || sparesOthers || exclusions.contains(path) || isSkipped(Array(path))
+  }
+
+  private func isSkipped(_ path: [UInt8]) -> Bool {
+    guard !skipped.isEmpty else { return false }
+    if skipped.contains(path) || FileNaming.database(ofJournal: path).map(skipped.contains) == true {
+      return true
+    }
+    return path.indices.contains { path[$0] == UInt8(ascii: "/") && skipped.contains(Array(path[..<$0])) }
   }
 
   /// Lets any number of deletions pass. Rules that delete nothing stay so.

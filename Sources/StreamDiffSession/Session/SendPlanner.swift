@@ -195,8 +195,29 @@ struct SendPlanner: Sendable {
       try await last.spillIfFull(on: pool, in: options.spool)
       try await round.pipeline.send(now)
     }
+    try await sendDatabases(&round)
     if !linked.isEmpty { try await sendInRenameOrder(renamed, &round, decided) }
     try await last.takeAll(on: pool) { try await round.pipeline.send($0) }
+  }
+
+  /// Switches each SQLite database and its side files in one log entry. If the receiver cannot do that, the former side
+  /// files go first.
+  private func sendDatabases(_ round: inout Round) async throws {
+    var units: [[UInt8]: [PlannedOperation]] = [:]
+    try await round.later[SortedOperations.Stage.databases.rawValue].takeAll(on: pool) { records in
+      for record in records {
+        let path = DirectoryKey.path(of: record.key)
+        units[SQLiteUnit.database(ofSideFile: path) ?? Array(path), default: []].append(record)
+      }
+    }
+    for (_, unit) in units.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
+      let records = unit.filter { $0.change == .delete } + unit.filter { $0.change != .delete }
+      if records.count > 1, round.pipeline.canSendAtomically(records) {
+        try await round.pipeline.sendAtomically(records)
+      } else {
+        try await round.pipeline.send(records)
+      }
+    }
   }
 
   /// Sends the records of renamed files together with the round's removals and replacements.

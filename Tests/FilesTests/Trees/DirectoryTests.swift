@@ -129,7 +129,8 @@ import StreamDiffFiles
     #expect(try TreeFixture.read(dest) == ["f": .file(ends + zeros, mode: 0o644)])
   }
 
-  @Test("what changes after the scan is read again once; what changes again, or is gone, is left out")
+  @Test(
+    "what changes after the scan is read again once; what changes again is left out; what is gone is absent")
   func renewed() async throws {
     func write(_ byte: UInt8) throws {
       try TreeFixture.write(
@@ -140,7 +141,7 @@ import StreamDiffFiles
     var content = try await DirectorySource.scan(source)
     #expect(try await content.renewed() == nil, "no session has found a change")
     unlink("\(source)/goes")
-    for (round, unread) in [["goes"], ["goes", "changes"]].enumerated() {
+    for (round, unread) in [[], ["changes"]].enumerated() {
       try write(UInt8(round) + 1)
       let sink = try await DirectorySink.open(scratch.sub("other"))
       let error = await #expect(throws: SyncLocalError.self) { try await transfer(content, into: sink) }

@@ -226,10 +226,7 @@ import Testing
       try #require(chmod(source + "/b", 0) == 0)
       let pushed = try await client.push(source)
       #expect(!pushed.isComplete && pushed.unread.map(\.path) == [Array("b".utf8)])
-      var accepting = PullOptions()
-      accepting.acceptsLoss = true
-      accepting.wait = .zero
-      _ = try await client.pull(to: copy, options: accepting)
+      _ = try await client.pull(to: copy)
       let texts = try names(in: copy).map { try String(contentsOfFile: "\(copy)/\($0)", encoding: .utf8) }
       #expect(texts == ["new", "old", "old"])
     }

@@ -32,10 +32,11 @@ import StreamDiffSession
 
   private static func sort(
     _ operations: [PlannedOperation], exclude: [String] = [], source: [String] = [],
-    deletions: SyncOptions.Deletions = .guarded, pages: Int = 1000
+    skipped names: [String] = [], deletions: SyncOptions.Deletions = .guarded, pages: Int = 1000
   ) throws -> (now: [String], later: [String], skipped: Int) {
     var rules = PlanRules()
     rules.deletions = deletions
+    rules.skipped = Set(names.map { Array($0.utf8) })
     rules.exclusions = try Exclusions(exclude)
     let content = MapContent(
       Dictionary(uniqueKeysWithValues: source.map { (Array($0.utf8) + [UInt8(0)], [UInt8(1)]) }))
@@ -55,6 +56,22 @@ import StreamDiffSession
     return (
       Self.text(now + rest.now.map(\.operation)), Self.text(Array(later.joined())), skipped + rest.skipped
     )
+  }
+
+  @Test("a skipped name keeps what lies below it and its side files, and holds no other deletion back")
+  func skippedNames() throws {
+    let paths = ["d/", "d/a", "d/a-b", "d/a-wal", "d/a/x", "d/ab", "e"]
+    let sorted = try Self.sort(paths.map(Self.delete), skipped: ["d/a"])
+    #expect(sorted.now.isEmpty && sorted.later == ["-d/a-b", "-d/ab", "-e"])
+  }
+
+  @Test("the record of a database waits for the content of its log", arguments: [true, false])
+  func databaseWithLog(isNew: Bool) throws {
+    let paths = ["a", "a-b", "a-wal", "b"]
+    let sorted = try Self.sort(
+      paths.flatMap { [Self.put($0, isNew: isNew), Self.piece($0, .put(valueBytes: 1))] })
+    #expect(sorted.now == ["+a.", "+a-b.", "+a-b", "+a-wal.", "+b.", "+b"])
+    #expect(sorted.later == ["+a-wal", "+a"])
   }
 
   @Test(

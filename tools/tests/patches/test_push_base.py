@@ -143,15 +143,15 @@ def test_refusals_and_dry_runs_send_no_patch(shared, tmp_path, trees, scope):
     assert run_json("push", few, *scope, "--base", old, *allowed, server=shared)["patched"]
 
 
-def test_an_unreadable_file_keeps_what_the_source_lacks(shared, tmp_path, trees, scope):
+def test_an_unreadable_file_keeps_its_copy_beside_a_patch(shared, tmp_path, trees, scope):
     old, new = trees
     run("push", old, *scope, server=shared)
     (new / "stays").chmod(0)
     done = run_unprivileged("push", new, "--base", old, *scope, "--json", server=shared, code=1)
     assert json.loads(done.stdout)["patched"] and json.loads(done.stdout)["entries_skipped"] == 1
-    run("pull", tmp_path / "copy", *scope, "--accept-loss", "--wait=0s", server=shared)
-    kept = {name: (tmp_path / "copy" / name).read_bytes() for name in ("stays", "removed", "edited")}
-    assert kept == {"stays": OLD["stays"], "removed": OLD["removed"], "edited": NEW["edited"]}
+    run("pull", tmp_path / "copy", *scope, server=shared)
+    kept = {name: (tmp_path / "copy" / name).read_bytes() for name in ("stays", "edited")}
+    assert kept == {"stays": OLD["stays"], "edited": NEW["edited"]} and not (tmp_path / "copy/removed").exists()
 
 
 def test_a_base_that_does_not_fit_falls_back(shared, tmp_path, trees, scope):

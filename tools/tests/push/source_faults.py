@@ -1,6 +1,6 @@
-"""A SOURCE of which something cannot be read, or is gone after the scan: exit 1 with its name, all others arrive, and nothing
-is deleted at the receiver, --delete-anyway or not; what a file holds there stays whole. What changes for a moment
-only is read again. And what a pull does with a DEST it cannot read or write, a link, or a signal.
+"""A SOURCE of which something cannot be read: exit 1 with its name, all others arrive or are deleted, and the receiver keeps
+its copy, --delete-anyway or not. What changes for a moment only is read again, and what is gone after the scan is absent.
+And what a pull does with a DEST it cannot read or write, a link, or a signal.
 """
 
 import contextlib
@@ -114,9 +114,11 @@ def directories(server, work):
         ),
         ("changed after the scan", None, lambda s: change(s / "d/changed"), {}, None),
         ("cut after the scan", None, lambda s: os.truncate(s / "d/changed", 10), {}, None),
-        ("gone after the scan", None, lambda s: (s / "d/changed").unlink(), {}, "d/changed"),
-        ("directory gone after the scan", None, lambda s: shutil.rmtree(s / "d"), {}, "d/"),
-        ("directory become a file", None, appear, {}, "d/"),
+        ("gone after the scan", None, lambda s: (s / "d/changed").unlink(), {}, None),
+        ("renamed after the scan", None, lambda s: (s / "d/changed").rename(s / "renamed"), {}, None),
+        ("directory renamed after the scan", None, lambda s: (s / "d").rename(s / "e"), {}, None),
+        ("directory gone after the scan", None, lambda s: shutil.rmtree(s / "d"), {}, None),
+        ("directory become a file", None, appear, {}, None),
     ]
     for number, (what, before, late, keywords, named) in enumerate(rows):
         for flags in ([], ["--delete-anyway"]):
@@ -146,10 +148,15 @@ def directories(server, work):
                 done = push(source, name, target, *flags, **keywords)
             (source / "d").exists() and (source / "d").chmod(0o755)
             where = f"{what} {flags}"
+            if what in ("directory gone after the scan", "directory become a file") and not flags:
+                require(done.returncode == 5 and "--delete-anyway" in done.stderr, f"{where}: {done}")
+                kept = run("get", "d/f3", "--keyspace", name, server=server).stdout
+                require_data(kept == "3", f"{where}: the guard has passed a mass deletion")
+                continue
             if named is None:
                 if done.returncode == 2:
                     # The push may look at the file while the change is still under way.
-                    require("d/changed: is open for writing" in done.stderr, f"{where}: {done}")
+                    require("d/changed: is " in done.stderr, f"{where}: {done}")
                     kept = run("get", "d/changed", "--keyspace", name, server=server, text=False).stdout
                     require_data(kept == old["d/changed"], f"{where}: the receiver has lost its copy")
                     done = push(source, name, server, *flags)
@@ -161,9 +168,11 @@ def directories(server, work):
                 run("get", "was", "--keyspace", name, server=server).stdout == "a file now",
                 f"{where}: a directory stayed",
             )
-            del old["was/inside"]
-            run("pull", work / f"{name}-held", "--keyspace", name, "--accept-loss", "--wait=0s", server=server)
+            del old["was/inside"], old["gone"]
+            run("pull", work / f"{name}-held", "--keyspace", name, server=server)
+            (work / f"{name}-held/d").chmod(0o755)
             held = read_tree(work / f"{name}-held")
+            require("gone" not in held, f"{where}: a deletion was left out")
             for key, content in old.items():
                 fitting = [new[key]] if key == "other" else [content, new.get(key, content)]
                 require_data(held.get(key) in fitting, f"{where}: {key} is not whole at the receiver")

@@ -13,6 +13,7 @@ import pytest
 from background_command import BackgroundCommand, held_command
 from broken_disk_shim import shim
 from idle_processes import wait_until_idle
+from local_files import write_tree
 from proxy_faults import Hold
 from streamdiff_tools import run, run_json, status
 from tcp_proxy import Proxy
@@ -149,14 +150,14 @@ def test_entries_arrive_during_the_scan_and_count_once(held, source, server, tmp
     assert_complete(source, server)
 
 
-@pytest.mark.main_rows("5")
 @pytest.mark.parametrize("failure", [errno.EIO, errno.ENOMEM])
-def test_a_failed_scan_leaves_the_mark_and_the_next_push_continues(held, source, server, failure):
+def test_the_next_push_continues_after_a_failed_read(held, source, server, failure):
     with held(source) as push:
         push.wait_for_entries()
         assert push.finish(failure) == 1
     assert "z-held" in push.errors
-    assert is_marked(server)
+    # Without memory the push dies. After a bad sector it skips one file, and ends in order.
+    assert is_marked(server) == (failure == errno.ENOMEM)
     if failure == errno.EIO:
         assert run_json("push", source, server=server)["entries_changed"] == 1
     else:
@@ -225,6 +226,24 @@ def test_an_update_sends_the_rest_of_a_file_that_was_half_written(held, source, 
             assert push.finish() == 0, push.errors
     assert push.errors == ""
     assert_complete(source, server)
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["first", "update"])
+def test_files_that_go_or_move_during_the_scan_fail_nothing(held, source, server, is_first):
+    for number in range(600):
+        write_tree(source, {f"zz/{number}": b"%d" % number})
+    if not is_first:
+        (source / "z-held").rename(source / "z")
+        run("push", source, server=server)
+        (source / "z").rename(source / "z-held")
+    with held(source, "--checksum") as push:
+        (source / "zz/599").unlink()
+        (source / "zz").rename(source / "a/moved")
+        assert push.finish() == 0, push.errors
+    assert push.errors == "" and not is_marked(server)
+    # A push that had read everything before the move has the former names.
+    names = run("ls", "-R", server=server).stdout
+    assert all(f"zz/{number}\n" in names or f"moved/{number}\n" in names for number in range(599))
 
 
 def test_a_file_that_stays_open_is_not_sent_beside_the_scan(source, server):

@@ -1,19 +1,22 @@
-"""A file that is open for writing, and a SQLite database with commits in its log, never replace a whole copy."""
+"""A file that its writer has not finished never replaces a whole copy."""
 
 import json
+import os
 import random
-import sqlite3
-from contextlib import closing
+import re
+import struct
 
 import pytest
 
 from atomic_pushes import history, pulled
 from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import wait_until_cacheable, write_tree
 from shared_server import own_keyspace
-from streamdiff_tools import run, run_json
+from streamdiff_tools import ROOT, run, run_json
 
+SHIMS = ROOT / "tools/tests/shims"
 FILES = {"dump.sql": b"the whole dump", "page": b"1", "old": b"2", "other": b"3"}
 
 server = own_keyspace
@@ -47,11 +50,64 @@ def test_the_rest_of_a_push_completes_without_an_open_file(source, server, tmp_p
     assert pulled(server, tmp_path) == read_tree(source)
 
 
-def test_an_open_file_under_a_new_name_keeps_its_old_one(source, server, tmp_path):
+def test_a_new_open_file_holds_no_deletion_back(source, server, tmp_path):
     run("push", source, server=server)
-    with open((source / "dump.sql").rename(source / "next.sql"), "wb"):
+    (source / "old").unlink()
+    with open(source / "next.sql", "wb"):
         assert held(server, source) == ["next.sql"]
-    assert pulled(server, tmp_path) == FILES
+    assert pulled(server, tmp_path).keys() == FILES.keys() - {"old"}
+
+
+@pytest.mark.parametrize("route", ["ordinary", "atomic", "repository"])
+def test_an_idle_open_file_is_sent_unless_it_is_shorter(source, server, tmp_path, monkeypatch, route):
+    place = ["--repo", tmp_path / "repo"] if route == "repository" else ["--server", server.address]
+    if route == "repository":
+        run("repo", "init", tmp_path / "repo")
+    run("push", source, *(["--atomic"] if route == "atomic" else []), *place)
+
+    (tmp_path / "shift").write_bytes(struct.pack("q", 120))
+
+    def push_later(code):
+        with monkeypatch.context() as patch:
+            patch.setenv("LD_PRELOAD", str(shim(tmp_path, SHIMS / "shifted_clock.c")))
+            patch.setenv("SHIFTED_CLOCK", str(tmp_path / "shift"))
+            said = run("push", source, *place, codes=(code,)).stderr
+        run("pull", tmp_path / "copy", *place)
+        return said, read_tree(tmp_path / "copy")
+
+    with open(source / "dump.sql", "wb", buffering=0) as dump, open(source / "new", "wb"):
+        dump.write(b"the next")
+        said, copy = push_later(2 if route == "ordinary" else 5)
+        assert "dump.sql" in said and not re.search(r"\bnew\b", said) and copy["dump.sql"] == FILES["dump.sql"]
+        dump.write(b" dump, which is longer")
+        assert push_later(0)[1] == read_tree(source)
+
+
+def test_without_a_lease_a_file_that_has_just_shrunk_counts_as_open(source, server, tmp_path, monkeypatch):
+    run("push", source, server=server)
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, SHIMS / "no_leases.c")))
+    write_tree(source, {"dump.sql": b"half", "page": b"9", "new": b"new"})
+    wait_until_cacheable()
+    # The second push finds the file in its cache.
+    assert held(server, source) == held(server, source) == ["dump.sql"]
+    assert pulled(server, tmp_path) == read_tree(source) | {"dump.sql": FILES["dump.sql"]}
+    assert "dump.sql has become shorter" in run("push", source, "--atomic", server=server, codes=(5,)).stderr
+    # A program that copies times sets them last.
+    os.utime(source / "dump.sql", (1, 1))
+    run("push", source, server=server)
+    assert pulled(server, tmp_path) == read_tree(source)
+
+
+def test_without_a_lease_a_follower_trusts_the_close_of_a_file(source, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, SHIMS / "no_leases.c")))
+    with BackgroundCommand(tmp_path, "push", source, "--follow", "--json", server=server) as push:
+        push.wait_until(push.lines, "the first round")
+        with open(source / "dump.sql", "wb", buffering=0) as dump:
+            dump.write(b"half")
+            push.wait_until(lambda: push.lines()[-1]["entries_skipped"], "a round without the dump")
+            assert pulled(server, tmp_path) == FILES
+        push.wait_until(lambda: push.lines()[-1]["entries_skipped"] == 0, "a round with the dump")
+    assert pulled(server, tmp_path)["dump.sql"] == b"half"
 
 
 def test_a_single_open_file_keeps_its_copy(source, server):
@@ -90,27 +146,6 @@ def test_an_atomic_push_publishes_nothing(source, server, tmp_path, route):
         assert read_tree(tmp_path / "copy") == FILES
         run("push", source, "--allow=open-files", *place)
     assert route == "repository" or len(history(server)) == 2
-
-
-@pytest.mark.parametrize("flags", [["--file"], [], ["--exclude=*.db-*"]], ids=["file", "directory", "excluded log"])
-def test_a_database_keeps_its_copy_while_its_log_has_commits(source, server, flags):
-    database = source / "shop.db"
-    push = (database if flags == ["--file"] else source, *flags)
-
-    def copy():
-        return run("get", "shop.db", server=server, text=False).stdout
-
-    with closing(sqlite3.connect(database, isolation_level=None)) as writer:
-        writer.executescript("pragma journal_mode=wal; create table prices(n)")
-    run("push", *push, server=server)
-    whole = copy()
-    with closing(sqlite3.connect(database, isolation_level=None)) as writer:
-        writer.executescript("insert into prices values(1); pragma wal_checkpoint; insert into prices values(2)")
-        side_files = [] if flags else ["shop.db-shm", "shop.db-wal"]
-        assert held(server, *push) == held(server, *push, "--allow=open-files") == ["shop.db", *side_files]
-        assert copy() == whole != database.read_bytes()
-        run("push", *push, "--allow=databases", server=server)
-        assert copy() == database.read_bytes()
 
 
 def test_a_follower_sends_a_file_when_it_is_closed(source, server, tmp_path):

@@ -131,20 +131,18 @@ def push_with_unreadable_file(source, server):
     assert done.returncode == 1 and "secret" in done.stderr, done.stderr
 
 
-def test_a_push_with_unread_files_neither_completes_nor_marks_unchanged_content(site, old, new):
-    push_with_unreadable_file(old, site)
-    assert not is_marked(site)
+def test_a_push_that_skips_a_file_is_finished(tmp_path, site, new):
+    interrupt_push(new, site)
     for _ in range(2):
         push_with_unreadable_file(new, site)
-        assert is_marked(site)
+        assert not is_marked(site)
     (new / "secret").unlink()
-    assert run_json("push", new, server=site)["mode"] == "equal"
-    assert not is_marked(site)
+    assert not reports("pull", tmp_path / "copy", server=site)
+    assert read_tree(tmp_path / "copy") == read_tree(new)
 
 
 def test_an_adopted_version_stays_unfinished(tmp_path, site, new):
-    push_with_unreadable_file(new, site)
-    (new / "secret").unlink()
+    interrupt_push(new, site)
     run("snapshot", "export", tmp_path / "export", server=site)
     run("push", new, "--atomic", server=site)
     assert not reports("pull", tmp_path / "copy", server=site)
@@ -272,13 +270,12 @@ def test_a_single_pull_waits_for_a_running_push(tmp_path, site, old, new):
 def test_no_pull_copies_the_remains_of_a_dead_push(tmp_path, site, old, new):
     copy = tmp_path / "copy"
     run("pull", copy, server=site)
-    push_with_unreadable_file(new, site)
+    interrupt_push(new, site)
     for flags in ((), ("--dry-run", "--wait=0s")):
         assert "--accept-loss" in run("pull", copy, *flags, server=site, codes=(5,)).stderr
     with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", "--wait=100ms", server=site) as follower:
         follower.wait_until(lambda: "stays as it is" in follower.stderr.read_text(), "the refusal")
         assert read_tree(copy) == read_tree(old)
-        (new / "secret").unlink()
         run("push", new, server=site)
         follower.wait_until(lambda: any("root" in line for line in follower.lines()), "a round after the push")
     assert read_tree(copy) == read_tree(new)

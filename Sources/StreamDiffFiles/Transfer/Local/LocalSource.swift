@@ -65,11 +65,7 @@ package indirect enum LocalSource {
       let source = try await observer.show(.scan(meter, as: activity)) { [options] in
         try await DirectorySource.scan(location, options, meter: meter)
       }
-      if let file = location.file, source.files == 0 {
-        let path = "\(location.path)/\(PathText.string(file.localName))"
-        throw source.unread.first?.error ?? FileError(.changed, path: path, "is gone")
-      }
-      if isComplete, let first = source.unread.first { throw first.error }
+      if isComplete || location.file != nil, let first = source.unread.first { throw first.error }
       return .directory(source)
     }
   }
@@ -100,7 +96,11 @@ package indirect enum LocalSource {
       observer.warn("the source was saved during an unfinished push, so its files may be from two versions")
     }
     guard case .directory(let source) = self else { return }
-    for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
+    if case let special = source.scanned.skipped, !special.isEmpty {
+      let predicate =
+        special.count == 1 ? "is not a file, directory or link" : "are not files, directories or links"
+      observer.warn("skipped: \(NameList.text(special)) \(predicate)")
+    }
     observer.warn(ofRights: source.setIDFiles)
     for name in source.capabilityFiles {
       observer.warn("\(name): capabilities are not transferred without --archive")
@@ -131,9 +131,25 @@ package indirect enum LocalSource {
     if case .directory(let source) = self { source.unread } else { [] }
   }
 
-  /// Whether a transfer is about this key. Only another database leaves keys out, by a prefix or because it cannot hold them.
+  /// See `DirectorySource.skippedNames`.
+  var skippedNames: Set<[UInt8]> { if case .directory(let source) = self { source.skippedNames } else { [] } }
+
+  /// See `DirectorySource.vanished`.
+  var vanished: [[UInt8]] { if case .directory(let source) = self { source.vanished } else { [] } }
+
+  /// The root before a push has left files out.
+  var scannedRoot: Digest {
+    if case .directory(let source) = self { source.scanned.content.tree.root } else { tree.root }
+  }
+
+  /// Whether a transfer is about this key. Another database leaves keys out, by a prefix or because it cannot hold them, and
+  /// a directory the index of a SQLite log.
   func covers(_ key: [UInt8]) -> Bool {
-    if case .external(let content) = self { content.covers(key) } else { true }
+    if case .external(let content) = self { return content.covers(key) }
+    guard case .directory(let source) = self, let file = WriteAheadFile(Array(DirectoryKey.path(of: key))),
+      file.isIndex
+    else { return true }
+    return source.database(at: file.database) == nil
   }
 
   var unsupported: UnsupportedKeys {

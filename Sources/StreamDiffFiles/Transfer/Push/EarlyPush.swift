@@ -88,7 +88,8 @@ final class EarlyPush: Sendable {
   /// - Returns: whether a session may have begun. Otherwise none will.
   func scanEnded(with local: LocalSource) -> Bool {
     state.update { state in
-      state.verdict = state.verdict ?? (local.unread.isEmpty ? .complete : .abandoned)
+      state.verdict =
+        state.verdict ?? (local.unread.isEmpty && local.vanished.isEmpty ? .complete : .abandoned)
       return state.blocks != nil
     }
   }

@@ -2,17 +2,22 @@ public import StreamDiffCore
 
 /// A file that a push has not sent, because its copy might be incomplete. The keyspace keeps what it has of it.
 public struct HeldFile: Sendable {
-  public let path: [UInt8]
-  /// `.openFiles` or `.databases`. With it in `PushOptions.allowed`, the push sends the file.
-  public let danger: Danger
-  /// Whether the file may be the new name of one that the keyspace has.
-  var mayBeRenamed: Bool = false
-
-  /// The predicate of a sentence about the file.
-  package var reason: String {
-    danger == .databases
-      ? "belongs to a SQLite database with changes in its log or journal" : "is open for writing"
+  /// The raw value is the predicate of a sentence about the file.
+  enum Cause: String {
+    case open = "is open for writing"
+    case changing = "is still being written"
+    case shrunk =
+      "has become shorter in the last minute, and the system does not say whether it is still open"
+    case busyDatabase = "is a SQLite database that changed while it was read"
+    case missingLog = "is a SQLite database whose -wal or -journal file is needed, and cannot be sent with it"
   }
+
+  public let path: [UInt8]
+  let cause: Cause
+
+  /// `.openFiles` or `.databases`. With it in `PushOptions.allowed`, the push sends the file.
+  public var danger: Danger { cause == .busyDatabase || cause == .missingLog ? .databases : .openFiles }
+  package var reason: String { cause.rawValue }
 
   /// What to do about these files.
   package static func remedy(for files: [HeldFile]) -> String {
@@ -22,81 +27,91 @@ public struct HeldFile: Sendable {
   }
 }
 
-/// Finds the files of a push that must not replace the keyspace's copies: those that are open for writing, and SQLite
-/// databases whose files are not whole. It asks the server only if there is such a file.
-///
-/// If the keyspace has no copy of a held file, the push deletes nothing, because the file may have been renamed. For a
-/// live database, `--allow open-files` is safer than `--allow databases`, because it sends the file only when that is
-/// whole.
-struct IncompleteFiles {
-  let source: DirectorySource
-  let keyspace: KeyspaceName
-  let options: PushOptions
-  let client: any PushClient
+/// Finds the files of a push that must not replace the keyspace's copies: those that are unfinished, and SQLite databases
+/// that cannot travel whole. It asks the server only if there is such a file.
+struct IncompleteFiles: Sendable {
+  /// A push tests only so many of the newest files, and compares only so many doubtful ones with their copies, so that
+  /// the push of a fresh build takes no longer.
+  private static let examinedFiles: Int = 256
 
-  /// - Parameter unfinished: the files that their writers had not finished when the scan read them.
-  /// - Throws: `.refused` if the push would publish a version.
-  func find(unfinished: [[UInt8]]) async throws -> [HeldFile] {
-    let databases = await FileThreads.run { [source] in source.incompleteDatabases().map(\.path) }
-    let ofDatabases = Set(databases.flatMap(withSideFiles))
-    var suspects: [HeldFile] = []
-    if !options.allowed.contains(.databases) {
-      suspects += databases.map { HeldFile(path: $0, danger: .databases) }
+  private let source: DirectorySource
+  private let databases: DatabaseUnits
+  let unfinished: [UnfinishedFile]
+
+  /// Blocks.
+  /// - Parameter examinesAll: tests every recent file.
+  init(in source: DirectorySource, allowing allowed: Set<Danger>, examinesAll: Bool) {
+    let databases = DatabaseUnits(in: source, holdsNone: allowed.contains(.databases))
+    let files =
+      allowed.contains(.openFiles)
+      ? [] : source.unfinishedFiles(limit: examinesAll ? .max : Self.examinedFiles)
+    self.source = source
+    self.databases = databases
+    unfinished = files.filter { !databases.judged.contains($0.path) }
+  }
+
+  /// The paths that it pays to read once more.
+  var changed: [[UInt8]] { databases.changed + unfinished.filter { $0.state == .changed }.map(\.path) }
+
+  /// The source without the held files.
+  func source(without held: [HeldFile]) -> DirectorySource {
+    source.skipping(held.map(\.path) + databases.excluded, dropping: databases.indexes)
+  }
+
+  /// - Returns: the files to hold back, and whether the push would publish a version. That is `false` if all is finished.
+  func judge(for keyspace: KeyspaceName, on client: any PushClient, isAtomic: Bool) async throws -> (
+    held: [HeldFile], isVersioned: Bool
+  ) {
+    let files =
+      unfinished.filter { $0.doubt == nil } + unfinished.filter { $0.doubt != nil }.prefix(Self.examinedFiles)
+    guard !files.isEmpty || !databases.held.isEmpty else { return ([], false) }
+    let paths = files.map(\.path).sorted { KeyOrder.precedes($0, $1) }
+    let server = (client as? StreamDiffClient)?.newest
+    var copies: [[UInt8]: DirectoryRecord] = [:]
+    var sizes: [[UInt8]: UInt64] = [:]
+    var isVersioned = isAtomic
+    if let server {
+      do {
+        async let probe = server.get(DirectoryKey.record([]), in: keyspace)
+        try await server.forEachRecord(of: paths, in: keyspace) { copies[$0] = $1 }
+        if try await probe.version != nil { isVersioned = true }
+      } catch let failure as ClientFailure where failure.missingKeyspace != nil {}
+      sizes = copies.mapValues(\.size)
+    } else {
+      sizes = try await client.retainedSizes(of: paths, in: keyspace, after: PublishRequest()) ?? [:]
+      isVersioned = true
     }
-    if !options.allowed.contains(.openFiles) {
-      suspects += unfinished.filter { !ofDatabases.contains($0) }.map {
-        HeldFile(path: $0, danger: .openFiles)
-      }
-    }
-    guard !suspects.isEmpty else { return [] }
-    guard !options.isAtomic, let server = (client as? StreamDiffClient)?.newest else {
-      throw refusal(of: suspects)
-    }
-    let copies = try await copies(of: suspects, on: server)
-    var held: [[UInt8]: HeldFile] = [:]
-    for var file in suspects {
-      if file.danger == .openFiles, let copy = copies[file.path],
-        try await extends(copy, at: file.path, on: server)
+    var held = databases.held
+    for file in files {
+      if !file.isBeingWritten {
+        guard file.entry.file?.size ?? 0 < sizes[file.path] ?? 0 else { continue }
+      } else if !isVersioned, let server, let copy = copies[file.path],
+        try await extends(copy, at: file.path, in: keyspace, on: server)
       {
         continue
       }
-      // A database and its log must not come from two moments.
-      for path in withSideFiles(file.path) { held[path] = HeldFile(path: path, danger: file.danger) }
-      file.mayBeRenamed = copies[file.path] == nil
-      held[file.path] = file
+      let cause: HeldFile.Cause =
+        switch file.state {
+        case .open, .idle: .open
+        case .changed: .changing
+        case .unknown: .shrunk
+        }
+      held.append(HeldFile(path: file.path, cause: cause))
     }
-    return held.values.sorted { KeyOrder.precedes($0.path, $1.path) }
+    return (held.sorted { KeyOrder.precedes($0.path, $1.path) }, isVersioned)
   }
 
-  private func withSideFiles(_ path: [UInt8]) -> [[UInt8]] {
-    [path] + (SQLiteLog.suffixes + ["-shm"]).map { path + $0.utf8 }.filter { source.content.entry($0) != nil }
-  }
-
-  private func refusal(of files: [HeldFile]) -> ClientFailure {
+  static func refusal(of files: [HeldFile]) -> ClientFailure {
     let problems = files.prefix(NameList.maximumPaths).map { "\(printable($0.path)) \($0.reason)" }
     let list = NameList.text(problems, of: files.count)
     return ClientFailure(.refused, "nothing was published, because \(list): \(HeldFile.remedy(for: files))")
       .caused(by: .source)
   }
 
-  /// - Throws: the refusal, if the keyspace is versioned.
-  private func copies(of files: [HeldFile], on server: StreamDiffClient) async throws -> [[UInt8]:
-    DirectoryRecord]
-  {
-    var records: [[UInt8]: DirectoryRecord] = [:]
-    do {
-      let first = try await server.get(DirectoryKey.record(files[0].path), in: keyspace)
-      if first.version != nil { throw refusal(of: files) }
-      guard first.kind == .directory else { return [:] }
-      try await server.forEachRecord(of: files.map(\.path), in: keyspace) { records[$0] = $1 }
-    } catch let failure as ClientFailure where failure.missingKeyspace != nil {
-      return [:]
-    }
-    return records
-  }
-
   /// Whether the source's file begins with all bytes of the keyspace's copy.
-  private func extends(_ copy: DirectoryRecord, at path: [UInt8], on server: StreamDiffClient) async throws
+  private func extends(
+    _ copy: DirectoryRecord, at path: [UInt8], in keyspace: KeyspaceName, on server: StreamDiffClient
+  ) async throws
     -> Bool
   {
     guard case .file(let depth, let size, let items) = copy.content,

@@ -45,20 +45,10 @@ package struct PushAttempt {
     PushAttempt(local, options: options, observer: observer, onChange: onChange)
   }
 
-  /// Takes files out of the source, and keeps the session from deleting the receiver's copies.
-  mutating func hold(_ files: [HeldFile]) {
-    guard case .directory(let source) = local else { return }
-    held = held.filter { source.content.entry($0.path) == nil } + files
-    guard !files.isEmpty else { return }
-    local = .directory(source.removing(Set(files.map(\.path))))
-    let patterns = options.rules.exclusions.texts + files.map { ExposedCredential.pattern(for: $0.path) }
-    if let exclusions = try? Exclusions(patterns), !files.contains(where: \.mayBeRenamed) {
-      options.rules.exclusions = exclusions
-    } else {
-      options.rules.sparesOthers = true
-    }
-    session?.rules.exclusions = options.rules.exclusions
-    session?.rules.sparesOthers = options.rules.sparesOthers
+  /// Replaces the source by one that lacks the held files.
+  mutating func hold(_ files: [HeldFile], sending source: DirectorySource) {
+    held = files
+    local = .directory(source)
   }
 
   /// Sends the source. A further call continues the same session.
@@ -90,7 +80,7 @@ package struct PushAttempt {
   }
 
   private func send(in session: SenderOptions, to client: any PushClient) async throws -> SyncReport {
-    let complete = try session.sparing(local.unread)
+    let complete = try session.sparing(for: local)
     do { return try await local.push(to: client, options: complete) } catch {
       guard session.resumeState.writesDraft, !local.unread.isEmpty else { throw error }
       throw ClientFailure(unpublished: local.unread)
@@ -103,7 +93,7 @@ package struct PushAttempt {
     early?.abandon()
     guard let renewed = try await ClientFailure.readingSource(local.renewed) else { return false }
     local = renewed
-    log.beginAgain(without: local.unread.map(\.path))
+    log.beginAgain(without: local.unread.map(\.path) + local.vanished)
     guard session?.resumeState.writesDraft == true, local.unread.isEmpty else { return true }
     // The session compares with its draft, so the guard runs against the newest version first.
     if options.rules.deletions == .guarded {
@@ -140,7 +130,7 @@ package struct PushAttempt {
   private func remainingDifferences(_ client: any PushClient) async throws -> ComparisonResult<PlanSummary> {
     var question = Comparison(previewing: options)
     question.rules.liftGuard()
-    if !local.unread.isEmpty { question.rules.sparesOthers = true }
+    question.rules.skipped = local.skippedNames
     return try await observer.show(.unmeasured(.comparing)) { [kind = local.kind] in
       try await local.compare(with: client, question, into: PlanSummary(kind))
     }
@@ -181,12 +171,13 @@ extension SenderOptions {
     return options
   }
 
-  /// The options for a source that may have entries which could not be read. It then deletes nothing.
-  /// - Throws: if such a push would have to publish a version.
-  func sparing(_ unread: [UnreadEntry]) throws(ClientFailure) -> SenderOptions {
+  /// The options that leave the paths alone which a source has skipped.
+  /// - Throws: if the push could not read them, and would have to publish a version.
+  func sparing(for local: LocalSource) throws(ClientFailure) -> SenderOptions {
+    let unread = local.unread
     if publish?.needsVersions == true, !unread.isEmpty { throw ClientFailure(unpublished: unread) }
     var options = self
-    if !unread.isEmpty { options.rules.sparesOthers = true }
+    options.rules.skipped = local.skippedNames
     options.publish?.isIncomplete = !unread.isEmpty
     return options
   }

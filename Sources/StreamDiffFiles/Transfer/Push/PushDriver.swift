@@ -13,7 +13,6 @@ struct PushDriver {
   private var machine: PushMachine
   private var queue: WriterQueue
   private var format: SourceFormat
-  private var scanStart: UInt64 = UnfinishedFile.now
   /// Runs the session that may begin during a scan.
   private var earlySession: Task<Void, Never>?
   private let earlyCopy: EarlyCopy = EarlyCopy()
@@ -108,7 +107,7 @@ struct PushDriver {
     case .renew:
       guard try await attempt.renew(client) else { return .failed(.fatal) }
       await endEarlySession()
-      try await transfer.requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !attempt.mayHaveDraft)
+      try await transfer.requireFinished(&attempt, mayOverlap: !attempt.mayHaveDraft)
       return try await checkWriters(of: &attempt)
     case .plan(let needsNewSession):
       if needsNewSession { attempt = attempt.restarted() }
@@ -170,7 +169,7 @@ struct PushDriver {
     let (bases, format, needsBase) = (bases, format, sends)
     async let chosen = needsBase ? bases.choose(for: local, as: format, beside: early) : nil
     do {
-      try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
+      try await transfer.requireFinished(&scanned, mayOverlap: !scanned.mayHaveDraft)
     } catch {
       let refusal = await purpose.release?.reviewer.refusal(ofOpen: local, options)
       throw refusal ?? error
@@ -192,21 +191,28 @@ struct PushDriver {
 
   /// Has finished files read once more, and holds those back whose copies would be incomplete. A release refuses them instead.
   private mutating func checkWriters(of attempt: inout PushAttempt) async throws -> PushMachine.Event {
-    guard purpose.release == nil, !isRepeated, case .directory(let source) = attempt.local else {
-      return .done
+    guard purpose.release == nil, case .directory(let source) = attempt.local else { return .done }
+    let allowed = isRepeated ? options.allowed.union([.openFiles, .databases]) : options.allowed
+    let mayPublish =
+      purpose.follow != nil && (options.isAtomic || previous == nil || previous?.version != nil)
+    let files = await FileThreads.run {
+      IncompleteFiles(in: source, allowing: allowed, examinesAll: mayPublish)
     }
-    if try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client) {
-      scanStart = UnfinishedFile.now
-      return .foundUnfinishedFile
-    }
-    let isSingle = purpose.follow == nil
-    let writes = await FileThreads.run { RecentWrites(in: source, examinesNewest: isSingle) }
-    if isSingle, machine.action != .renew, !writes.rewritten.isEmpty {
-      writes.rewritten.forEach(source.noteChange)
+    // A watched tree has looked for the new names of vanished files already.
+    let changed = files.changed + (purpose.follow == nil ? source.vanished : [])
+    if machine.action != .renew, !changed.isEmpty {
+      changed.forEach(source.noteChange)
       return .foundChangedFile
     }
-    let files = IncompleteFiles(source: source, keyspace: transfer.keyspace, options: options, client: client)
-    attempt.hold(try await files.find(unfinished: writes.unfinished))
+    let (held, isVersioned) = try await files.judge(
+      for: transfer.keyspace, on: client, isAtomic: options.isAtomic)
+    if isVersioned {
+      if try await transfer.waitsForWriter(among: files.unfinished, of: source) {
+        return .foundUnfinishedFile
+      }
+      guard held.isEmpty else { throw IncompleteFiles.refusal(of: held) }
+    }
+    attempt.hold(held, sending: files.source(without: held))
     return .done
   }
 

@@ -93,9 +93,9 @@ public struct PushResult: Sendable {
   /// Entries that others changed meanwhile and that still differ from SOURCE; at most `PlanSummary.listed` names.
   public internal(set) var differing: [[UInt8]] = []
   public internal(set) var stillDiffers = false
-  /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them, and what SOURCE lacks.
+  /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them.
   public internal(set) var unread: [UnreadEntry] = []
-  /// Files that are open for writing, and SQLite databases with changes in their logs.
+  /// Files that are still being written, and SQLite databases that could not be sent with their logs.
   public internal(set) var held: [HeldFile] = []
   /// Why the push would stop before its first deletion; only in a dry run.
   public internal(set) var refusal: ClientFailure?

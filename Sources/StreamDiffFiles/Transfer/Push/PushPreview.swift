@@ -30,7 +30,7 @@ package struct PushPreview {
   var damageCheck: PublishRequest?
 
   func run(_ client: any PushClient) async throws -> Findings {
-    let options = try options.sparing(local.unread)
+    let options = try options.sparing(for: local)
     var question = Comparison(previewing: options)
     question.rules.deletionGuard = DeletionGuard()
     question.damageCheck = damageCheck

@@ -86,35 +86,32 @@ struct PushTransfer {
   }
 
   /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
-  func requireFinished(_ attempt: inout PushAttempt, scannedFrom start: UInt64, mayOverlap: Bool)
-    async throws
-  {
+  func requireFinished(_ attempt: inout PushAttempt, mayOverlap: Bool) async throws {
     guard isRelease, case .directory(let directory) = attempt.local else { return }
     try await attempt.options.beforeSeal?()
     let check = try await WriterCheck(
-      of: directory, scannedFrom: start, allowsOpenFiles: options.allowed.contains(.openFiles),
+      of: directory, allowsOpenFiles: options.allowed.contains(.openFiles),
       observer: observer)
     if mayOverlap { attempt.options.beforeSeal = check.confirm } else { try await check.confirm() }
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.
-  /// - Returns: whether the source must be scanned again.
-  func waitsForWriter(
-    of local: LocalSource, scannedFrom start: UInt64, _ previous: PushedRound?, _ client: any PushClient
-  ) async throws -> Bool {
-    guard let tree = follow?.tree, case .directory(let directory) = local,
-      !options.allowed.contains(.openFiles),
-      options.isAtomic || previous == nil || previous?.version != nil,
-      let file = await tree.unfinishedFile(in: directory, scannedFrom: start)
+  /// - Returns: whether it has waited, so that the source must be scanned again.
+  func waitsForWriter(among files: [UnfinishedFile], of source: DirectorySource) async throws -> Bool {
+    guard let watched = follow?.tree,
+      let file = files.first(where: { $0.state == .changed || $0.isWorthWaiting })
     else { return false }
-    if !options.isAtomic, previous == nil, await client.versionLog(of: keyspace) == nil { return false }
     var warningTime: ContinuousClock.Instant? = .now + .seconds(1)
+    let location = source.location.unpinned
     repeat {
       try await Task.sleep(for: .milliseconds(50))
       guard let time = warningTime, time <= .now else { continue }
       warningTime = nil
       observer.warn(await FileThreads.run { file.warning })
-    } while await tree.isBeingWritten(file)
+    } while await FileThreads.run({
+      let tree = try? RootedDirectory(opening: location)
+      return tree.flatMap { UnfinishedFile(file.entry, in: $0, watchedBy: watched) }?.isWorthWaiting == true
+    })
     return true
   }
 
@@ -135,7 +132,7 @@ struct PushTransfer {
     if let watched = follow?.tree, watched.isReplaced, attempt.options.rules.deletions == .guarded,
       options.format != .file
     {
-      if !onlyCompares, attempt.local.unread.isEmpty {
+      if !onlyCompares {
         try await reviewReplacement(attempt.local, in: watched, attempt.options.rules.exclusions, client)
       }
       if watched.isReplaced { attempt.options.rules.deletions = .none }
@@ -171,7 +168,7 @@ struct PushTransfer {
       follow.pushed?.isRepeated = true
     } else if result.isComplete {
       follow.pushed = PushedRound(
-        sourceRoot: local.tree.root, version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
+        sourceRoot: local.scannedRoot, version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
     }
   }
 
@@ -283,6 +280,22 @@ struct PushTransfer {
       observer.warn("--congestion \(control) is refused by the system, which keeps its own: \(reason)")
     }
     return session
+  }
+}
+
+extension UnfinishedFile {
+  fileprivate var isWorthWaiting: Bool { state == .open || owner != nil && doubt ?? .zero > .zero }
+
+  /// Why a follower waits. Blocks.
+  fileprivate var warning: String {
+    guard let owner, doubt != nil else {
+      return
+        "\(printable(path)) is open for writing: nothing is published until it is closed. If it is always open, "
+        + "--exclude it, or add \(Danger.openFiles.flag)"
+    }
+    return
+      "\(printable(path)) belongs to \(UserName.of(owner)), so this push cannot ask whether it is open for writing, and "
+      + "waits for up to a minute until it is closed. Run the push as that user, or with CAP_LEASE"
   }
 }
 

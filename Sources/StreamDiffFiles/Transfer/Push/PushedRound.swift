@@ -10,7 +10,7 @@ struct PushedRound: Sendable {
   /// Whether a later round has found the same source, and has therefore only compared.
   var isRepeated = false
 
-  func isCurrent(_ source: LocalSource) -> Bool { source.unread.isEmpty && source.tree.root == sourceRoot }
+  func isCurrent(_ source: LocalSource) -> Bool { source.unread.isEmpty && source.scannedRoot == sourceRoot }
 
   static func warning(ofComparison result: PushResult, of source: String, in keyspace: KeyspaceName)
     -> String?

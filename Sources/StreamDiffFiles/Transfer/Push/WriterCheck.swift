@@ -5,28 +5,27 @@ import StreamDiffCore
 /// An open file shows at once. A writer that opens its file again for each write shows only after a quiet time, which
 /// passes during the upload. That time is longer if the kernel does not say whether a file is open.
 struct WriterCheck: Sendable {
+  /// How long a new file must stay unchanged, to reveal a writer that opens it again for each write.
+  private static let quietTime: Duration = .milliseconds(250)
+
   /// `nil` if the source had been quiet before the first look.
   private let secondLook: Task<Void, any Error>?
   /// Explains a long wait, once.
   private let notice: @Sendable () -> Void
 
   /// Takes the first look.
-  /// - Parameter start: when the scan began, in Unix nanoseconds.
-  init(
-    of source: DirectorySource, scannedFrom start: UInt64, allowsOpenFiles: Bool,
-    observer: any TransferObserver
-  ) async throws {
-    let (began, now) = (ContinuousClock.now, UnfinishedFile.now)
-    let (lastChange, doubt) = try await Self.look(
-      at: source, scannedFrom: start, allowsOpenFiles: allowsOpenFiles)
+  init(of source: DirectorySource, allowsOpenFiles: Bool, observer: any TransferObserver) async throws {
+    let began = ContinuousClock.now
+    let (lastChange, doubtful) = try await Self.look(at: source, allowsOpenFiles: allowsOpenFiles)
+    let newest = max(lastChange, source.content.entries.lazy.compactMap(\.stamp?.changed).max() ?? 0)
     // The look has seen the first files at its start, so its own time is no quiet time.
-    let quiet = UnfinishedFile.remainingQuietTime(of: source, after: lastChange, at: now)
-    let end = began + max(quiet, doubt?.remaining ?? .zero)
+    let quiet = UnfinishedFile.age(of: newest) - began.duration(to: .now)
+    let end = began + max(Self.quietTime - max(.zero, quiet), doubtful?.doubt ?? .zero)
     let first = FirstWarning()
     notice = {
-      guard let doubt, end - .now > .seconds(1), first.claim() else { return }
+      guard let doubtful, end - .now > .seconds(1), first.claim() else { return }
       observer.warn(
-        "waiting: \(printable(doubt.path)) must stay unchanged for a few seconds, because the system does not say "
+        "waiting: \(printable(doubtful.path)) must stay unchanged for a few seconds, because the system does not say "
           + "whether it is still open")
     }
     guard end > began else {
@@ -35,7 +34,7 @@ struct WriterCheck: Sendable {
     }
     secondLook = Task {
       try await Task.sleep(until: end)
-      _ = try await Self.look(at: source, scannedFrom: start, allowsOpenFiles: allowsOpenFiles)
+      _ = try await Self.look(at: source, allowsOpenFiles: allowsOpenFiles)
     }
   }
 
@@ -45,22 +44,21 @@ struct WriterCheck: Sendable {
     try await secondLook?.value
   }
 
-  /// - Returns: the time of the last change of a directory, in Unix nanoseconds.
-  private static func look(at source: DirectorySource, scannedFrom start: UInt64, allowsOpenFiles: Bool)
-    async throws -> (
-      lastChange: UInt64, UnfinishedFile.Doubt?
-    )
-  {
-    let (file, doubt) =
-      allowsOpenFiles ? (nil, nil) : await UnfinishedFile.find(in: source, scannedFrom: start)
-    if let file {
+  /// - Returns: the time of the last change of a directory, in Unix nanoseconds, and the file with the longest doubt.
+  private static func look(at source: DirectorySource, allowsOpenFiles: Bool) async throws -> (
+    lastChange: UInt64, UnfinishedFile?
+  ) {
+    let files = allowsOpenFiles ? [] : await FileThreads.run { source.unfinishedFiles() }
+    if let file = files.first(where: \.isBeingWritten) {
       throw ClientFailure(
         .refused,
         "nothing was published, because a program is still writing \(printable(file.path)): wait until it has "
           + "finished, --exclude the file if it is a log or a database, or add \(Danger.openFiles.flag)")
     }
-    let names = await FileThreads.run { ChangedNames(in: source, scannedFrom: start) }
-    guard let path = names.example else { return (names.newestChange, doubt) }
+    let names = await FileThreads.run { ChangedNames(in: source) }
+    guard let path = source.vanished.first ?? names.added.first ?? names.firstRemoved else {
+      return (names.newestChange, files.max { $0.doubt ?? .zero < $1.doubt ?? .zero })
+    }
     throw ClientFailure(
       .refused,
       "nothing was published, because a program is still creating or removing files in SOURCE, such as "

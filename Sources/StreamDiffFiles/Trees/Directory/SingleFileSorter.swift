@@ -1,13 +1,15 @@
 public import StreamDiffCore
 
 /// Sorts the operations of `push --file`. One file says nothing about the others in the keyspace, so a guarded push
-/// refuses to delete any of them, however few.
+/// refuses to delete any of them, however few, except for the former side files of a database.
 struct SingleFileSorter: OperationSorter {
+  private let source: DirectorySource
   private let name: [UInt8]
   private let rules: PlanRules
   private var sorter: DirectorySorter<DirectorySource>
 
   init(_ source: DirectorySource, named name: [UInt8], _ rules: PlanRules) {
+    self.source = source
     self.name = name
     self.rules = rules
     sorter = DirectorySorter(source, rules)
@@ -19,6 +21,7 @@ struct SingleFileSorter: OperationSorter {
     for operation in operations where operation.change == .delete && rules.deletions == .guarded {
       let path = DirectoryKey.path(of: operation.key)
       guard DirectoryKey.isRecord(operation.key), !path.elementsEqual(name) else { continue }
+      if SQLiteUnit.database(ofSideFile: path) == name, try source.hasDatabase(at: name) { continue }
       throw SyncLocalError(
         .tooManyDeletions(count: 1, of: 1),
         "the keyspace also holds \(printable(path)), which --file would delete; nothing has been changed; "

@@ -138,24 +138,44 @@ private struct PartialWalk: Sendable {
 extension DirectoryScan {
   /// Treats paths and everything below them as unreadable, so that a push leaves them as they are in the keyspace.
   mutating func withhold(_ entries: [UnreadEntry]) {
-    guard !entries.isEmpty else { return }
+    remove(entries.map(\.path))
+    unread = (unread + entries).sorted { KeyOrder.precedes($0.path, $1.path) }
+  }
+
+  /// Forgets paths, and the content below them.
+  mutating func remove(_ paths: [[UInt8]]) {
+    guard !paths.isEmpty else { return }
     var changes: [[UInt8]: DirectoryEntry?] = [:]
-    for name in entries.map({ DirectoryKey.withoutSlash($0.path) }) {
+    for name in paths.map(DirectoryKey.withoutSlash) {
       changes.updateValue(nil, forKey: name)
       for entry in content.entries.elements(under: name + [UInt8(ascii: "/")], path: \.path) {
         changes.updateValue(nil, forKey: entry.path)
       }
     }
     content = content.applying(changes)
-    let paths = Set(entries.map(\.path))
-    unread = (unread.filter { !paths.contains($0.path) } + entries).sorted {
-      KeyOrder.precedes($0.path, $1.path)
+    let removed = Set(paths)
+    unread.removeAll { removed.contains($0.path) }
+  }
+
+  /// The entries that could not be read because they were removed meanwhile, as an editor's temporary file is.
+  func vanishedPaths(in location: TreeLocation) async -> [[UInt8]] {
+    @Sendable func mayBeGone(_ error: FileError) -> Bool {
+      error.code == .changed || error.errorNumber == ENOENT || error.errorNumber == ENOTDIR
+    }
+    let paths = unread.filter { mayBeGone($0.error) }.map(\.path)
+    guard !paths.isEmpty else { return [] }
+    return await FileThreads.run {
+      guard let tree = try? RootedDirectory(opening: location) else { return [] }
+      return paths.filter { path in
+        do throws(FileError) { _ = try tree.status(of: path) } catch { return mayBeGone(error) }
+        return false
+      }
     }
   }
 }
 
 extension DirectoryKey {
-  fileprivate static func withoutSlash(_ path: [UInt8]) -> [UInt8] {
+  static func withoutSlash(_ path: [UInt8]) -> [UInt8] {
     isDirectory(path) ? path.dropLast() : path
   }
 }

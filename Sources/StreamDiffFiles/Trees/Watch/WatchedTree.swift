@@ -35,7 +35,6 @@ package final class WatchedTree: Sendable {
     var hasBorrowedModes = false
     var pollingReason: String?
     var fullScans = 0
-    /// In Unix nanoseconds: files that last changed before this were finished when a round checked them.
     var checkedUntil: UInt64 = 0
   }
 
@@ -82,20 +81,14 @@ package final class WatchedTree: Sendable {
 
   // MARK: Unfinished files
 
-  /// A file of a scan that its writer has not finished.
-  func unfinishedFile(in source: DirectorySource, scannedFrom start: UInt64) async -> UnfinishedFile? {
-    let since = max(state.withLock { $0.checkedUntil }, start - UInt64(UnfinishedFile.idleTime.seconds * 1e9))
-    let file = await FileThreads.run { [watcher] in
-      source.unfinishedFile(changedSince: since, trace: watcher.trace)
-    }
-    // File systems round their times down.
-    if file == nil { state.withLock { $0.checkedUntil = start - 2_000_000_000 } }
-    return file
+  /// In Unix nanoseconds: files that last changed before this were finished when a round checked them.
+  var checkedUntil: UInt64 {
+    get { state.withLock { $0.checkedUntil } }
+    set { state.withLock { $0.checkedUntil = newValue } }
   }
 
-  func isBeingWritten(_ file: UnfinishedFile) async -> Bool {
-    await FileThreads.run { [watcher] in file.isBeingWritten(trace: watcher.trace) }
-  }
+  /// What inotify has seen of a file's writers. Blocks.
+  func trace(of path: [UInt8]) -> WriterTraces.Trace { watcher.trace(of: path) }
 
   /// Returns when nothing has changed for `time`.
   func waitUntilQuiet(for time: Duration, onChange: () -> Void) async throws {
@@ -141,7 +134,7 @@ package final class WatchedTree: Sendable {
       let isFinal =
         pass == Self.maximumPasses || location.file != nil || state.withLock { $0.hasBorrowedModes }
       // What seems to be gone may have been renamed during the pass.
-      let hasVanished = await Self.hasVanished(scan.unread, in: location)
+      let hasVanished = await !scan.vanishedPaths(in: location).isEmpty
       if !isFinal, root != scanned || hasVanished || hasRemovals && watcher.hasChanges() {
         pass += 1
         continue
@@ -167,16 +160,6 @@ package final class WatchedTree: Sendable {
       let paths = try linked.observe(links, in: location, mounts)
       state.withLock { [linked] in $0.linkedMounts = linked }
       return paths
-    }
-  }
-
-  /// Whether an entry could not be read because it was removed meanwhile, as an editor's temporary file is.
-  private static func hasVanished(_ unread: [UnreadEntry], in location: TreeLocation) async -> Bool {
-    let paths = unread.filter { $0.error.code == .changed || $0.error.errorNumber == ENOENT }.map(\.path)
-    guard !paths.isEmpty else { return false }
-    return await FileThreads.run {
-      let tree = try? RootedDirectory(opening: location)
-      return paths.contains { (try? tree?.status(of: $0)) == nil }
     }
   }
 

@@ -16,7 +16,6 @@ struct SourceSurvey {
     var hasOutsideContent = false
     for entry in source.content.entries {
       if entry.isPrivateKey, !named.contains(entry.path) { facts.secrets.append(entry.path) }
-      if entry.wasOpenForWriting { facts.openFiles.append(entry.path) }
       guard case .link(let target) = entry.content else { continue }
       if leadsIntoSource(target) {
         facts.inwardLinks.append(entry.path)
@@ -28,7 +27,7 @@ struct SourceSurvey {
       }
     }
     facts.secrets.sort { KeyOrder.precedes($0, $1) }
-    facts.openFiles = facts.openFiles.filter(source.isUnfinished)
+    facts.openFiles = source.openFiles()
     facts.isHollow = source.files > 0 && source.fileBytes == 0 && !hasOutsideContent
     if facts.indexPage == .elsewhere, exists(SourceFacts.indexPage) { facts.indexPage = .present }
     facts.databases = source.incompleteDatabases()

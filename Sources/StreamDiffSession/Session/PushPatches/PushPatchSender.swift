@@ -42,6 +42,8 @@ final class PushPatchSender: Sendable {
     var renames: [Renames.Link] = []
     /// `nil` unless the receiver retains the base as an earlier version.
     var scope: VersionPatchScope?
+    /// See `Plan.databaseFiles`.
+    var databaseFiles: Set<[UInt8]> = []
   }
 
   /// Takes the differences of that comparison.
@@ -50,8 +52,14 @@ final class PushPatchSender: Sendable {
     /// The files that come from a release's baseline instead.
     let restored: Set<[UInt8]>?
     let sender: PushPatchSender
+    /// The files of each SQLite database with a side file that changes. A partial patch might bring only some of them.
+    var databaseFiles: Set<[UInt8]> = []
 
     mutating func add(_ operations: [PlannedOperation]) {
+      for operation in operations where DirectoryKey.isRecord(operation.key) {
+        guard let database = SQLiteUnit.database(ofSideFile: operation.key.dropLast()) else { continue }
+        databaseFiles.formUnion(SQLiteUnit.members(of: database))
+      }
       scope?.add(
         operations.filter { [restored] in restored?.contains(Array(DirectoryKey.path(of: $0.key))) != true })
       if sender.kind == .plain { sender.notePlan(operations) }
@@ -88,7 +96,8 @@ final class PushPatchSender: Sendable {
     let old = base.content ?? source
     var offer = PatchOffer(base: base.restoredFiles?.root ?? old.tree.root)
     offer.keepsExtra = options.rules.deletions == .none
-    offer.sparesOthers = options.rules.sparesOthers
+    // The comparison that follows the patch makes the deletions then.
+    offer.sparesOthers = !options.rules.skipped.isEmpty
     offer.overwrites = options.overwrites
     offer.mayBePartial = kind == .directory
     offer.mayUseVersion = true
@@ -149,6 +158,7 @@ final class PushPatchSender: Sendable {
       case .judge(.receiver):
         let found = try await judge(against: receiver)
         verdict = found
+        part?.omitted.formUnion(found.databaseFiles)
         part?.leaveToComparison(found.renames)
         let isWhole = kind == .plain
         base.step(
@@ -320,7 +330,8 @@ final class PushPatchSender: Sendable {
         let found = try await base.receiver.compare(source, check, into: empty)
         if let refusal = found.refusal { throw refusal }
         return Verdict(
-          position: found.position.content, renames: found.renames.links, scope: found.differences.scope)
+          position: found.position.content, renames: found.renames.links, scope: found.differences.scope,
+          databaseFiles: found.differences.databaseFiles)
       }
       group.addTask {
         repeat { try await Task.sleep(for: Self.slotWait) } while check.meter.peer != nil

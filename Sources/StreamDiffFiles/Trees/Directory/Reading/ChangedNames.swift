@@ -5,21 +5,18 @@ import StreamDiffCore
 ///
 /// It lists only the directories whose times show a change. Excluded names do not count.
 struct ChangedNames {
-  /// Some file systems round their times to two seconds. In nanoseconds.
-  private static let timeSlack: UInt64 = 2_000_000_000
-
-  private(set) var example: [UInt8]?
+  /// Without a directory's "/".
+  private(set) var added: [[UInt8]] = []
+  private(set) var firstRemoved: [UInt8]?
   /// The last change of any directory, in Unix nanoseconds.
   private(set) var newestChange: UInt64 = 0
 
   /// Blocks.
-  /// - Parameter start: when the scan began, in Unix nanoseconds.
-  init(in source: DirectorySource, scannedFrom start: UInt64) {
+  init(in source: DirectorySource) {
     guard source.location.file == nil, let tree = try? RootedDirectory(opening: source.location) else {
       return
     }
-    let since = start - min(start, Self.timeSlack)
-    let unread = Set(source.unread.map(\.path))
+    let unread = Set(source.scanned.unread.map(\.path))
     // The paths that the changed directories have now, and those that changed after the start of the scan.
     var listed: [[UInt8]: Set<[UInt8]>] = [:]
     var recent: Set<[UInt8]> = []
@@ -30,28 +27,25 @@ struct ChangedNames {
       guard let status = try? tree.status(of: directory.path) else { continue }
       let stamp = FileStamp(status)
       newestChange = max(newestChange, stamp.changed)
-      guard stamp.changed >= since || stamp != directory.stamp,
+      guard stamp.changed >= source.recentTime || stamp != directory.stamp,
         let names = try? tree.names(in: directory.path)
       else { continue }
       listed[directory.path] = Set(names.map { directory.path + $0 })
-      if stamp.changed >= start { recent.insert(directory.path) }
+      if stamp.changed >= source.start { recent.insert(directory.path) }
     }
-    example =
-      Self.firstAdded(among: listed.values.flatMap(\.self), to: source, in: tree, unread: unread)
-      ?? Self.firstRemoved(from: source, in: tree, listed: listed, recent: recent)
+    added = Self.added(among: listed.values.flatMap(\.self), to: source, in: tree, unread: unread)
+    firstRemoved = Self.firstRemoved(from: source, in: tree, listed: listed, recent: recent)
   }
 
-  private static func firstAdded(
+  private static func added(
     among paths: [[UInt8]], to source: DirectorySource, in tree: RootedDirectory, unread: Set<[UInt8]>
-  ) -> [UInt8]? {
+  ) -> [[UInt8]] {
     var walk = DirectoryWalk(source.options)
-    for path in paths where source.content.entry(path) == nil {
-      let asDirectory = path + [UInt8(ascii: "/")]
-      guard source.content.entry(asDirectory) == nil, !unread.contains(path), !unread.contains(asDirectory)
-      else { continue }
-      if (try? walk.look(at: path, in: tree)) != nil { return path }
+    return paths.filter { path in
+      let forms = [path, path + [UInt8(ascii: "/")]]
+      return forms.allSatisfy { source.scanned.content.entry($0) == nil && !unread.contains($0) }
+        && (try? walk.look(at: path, in: tree)) != nil
     }
-    return nil
   }
 
   /// A file that another one has replaced under its name counts too.

@@ -47,8 +47,6 @@ package struct DirectoryScan {
   /// The links that a watched scan has followed.
   var links: LinkStamps
   let cache: ScanCacheFile?
-  /// The files of a source that `RecentWrites` examines.
-  var newestFiles: [[UInt8]] = []
 
   /// - Parameter known: stands in for a missing cache file.
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
@@ -95,9 +93,7 @@ package struct DirectoryScan {
       if isChanged { cache?.save(content) }
       return content
     }
-    var scan = result(of: walk, content, unread: unread, cache)
-    if options.isSource { scan.newestFiles = files.newestFiles(limit: RecentWrites.examinedFiles) }
-    return scan
+    return result(of: walk, content, unread: unread, cache)
   }
 
   private static func result(

@@ -4,25 +4,31 @@ public import StreamDiffCore
 /// The source of a session that pushes a directory. Scans it once, and reads its files again when it sends them.
 public struct DirectorySource: SyncSource {
   package let location: TreeLocation
+  /// What the scan has found, including the files that a push leaves out.
+  let scanned: DirectoryScan
   package private(set) var content: DirectoryContent
   /// Entries that are there and not in the content. Whoever deletes what the content lacks must not delete these.
   public private(set) var unread: [UnreadEntry]
+  /// The names that are there and not in the content, for any reason. See `PlanRules.skipped`.
+  private(set) var skippedNames: Set<[UInt8]>
+  /// The paths that were found, and were gone when they were read.
+  let vanished: [[UInt8]]
+  /// When the first scan began, in Unix nanoseconds.
+  let start: UInt64
+  /// A file that has changed since `start` has at least this time. Some file systems round times down to two seconds.
+  var recentTime: UInt64 { start - min(start, 2_000_000_000) }
   /// What a session has found changed since the scan.
-  private var changes: SourceChanges
-  private let cache: ScanCacheFile?
+  private let changes: SourceChanges
   let options: ScanOptions
-  let excluded: ExcludedPaths
-  /// See `DirectoryScan.newestFiles`.
-  private(set) var newestFiles: [[UInt8]]
 
   /// Sockets, pipes and devices, which are left out. Printable.
-  public let skipped: [String]
+  public var skipped: [String] { scanned.skipped.map { printable($0) } }
   /// Files that are setuid or setgid; these bits are not transferred. Printable.
-  public let setIDFiles: [String]
+  public var setIDFiles: [String] { scanned.setIDFiles.map { printable($0) } }
   /// Programs that have capabilities, which are not transferred. Printable.
-  package let capabilityFiles: [String]
+  package var capabilityFiles: [String] { scanned.capabilityFiles.map { printable($0) } }
   /// The number of partial files of an interrupted pull, which are left out.
-  public let partialFiles: Int
+  public var partialFiles: Int { scanned.partialFiles.count }
 
   /// Reads everything in the directory that is not excluded.
   /// - Parameter watched: the tree that has the last scan of this directory.
@@ -44,20 +50,31 @@ public struct DirectorySource: SyncSource {
     var location = location
     if options.isSource { location.secrets = options.cache.secrets ?? options.cache.secretsInChangedFiles }
     location.asksForWriters = options.isSource
-    return source(
-      of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
+    let scan = try await DirectoryScan.run(location, options, meter: meter)
+    return try await DirectorySource(scan, of: location, options, changes, start: changes.start, gone: [])
   }
 
-  private static func source(
-    of scan: DirectoryScan, _ location: TreeLocation, _ options: ScanOptions, _ changes: SourceChanges
-  ) -> DirectorySource {
-    DirectorySource(
-      location: location, content: scan.content, unread: scan.unread, changes: changes, cache: scan.cache,
-      options: options, excluded: scan.excluded, newestFiles: scan.newestFiles,
-      skipped: scan.skipped.map { printable($0) },
-      setIDFiles: scan.setIDFiles.map { printable($0) },
-      capabilityFiles: scan.capabilityFiles.map { printable($0) },
-      partialFiles: scan.partialFiles.count)
+  /// - Parameter gone: what has vanished since an earlier scan.
+  /// - Throws: if the source is a single file, and that is gone.
+  private init(
+    _ found: DirectoryScan, of location: TreeLocation, _ options: ScanOptions, _ changes: SourceChanges,
+    start: UInt64, gone: [[UInt8]]
+  ) async throws {
+    var scan = found
+    let lost = options.isSource ? await scan.vanishedPaths(in: location) : []
+    scan.remove(lost)
+    if location.file != nil, scan.content.files == 0, scan.unread.isEmpty {
+      throw FileError(.changed, path: location.shownPath, "is gone")
+    }
+    self.location = location
+    self.options = options
+    self.changes = changes
+    self.start = start
+    scanned = scan
+    content = scan.content
+    unread = scan.unread
+    skippedNames = Set(scan.unread.map { DirectoryKey.withoutSlash($0.path) })
+    vanished = gone + lost
   }
 
   public var tree: MerkleTree { content.tree }
@@ -94,9 +111,24 @@ public struct DirectorySource: SyncSource {
 
   /// The same source without some files.
   func removing(_ paths: Set<[UInt8]>) -> DirectorySource {
+    guard !paths.isEmpty else { return self }
     var source = self
     source.content = content.applying(Dictionary(uniqueKeysWithValues: paths.map { ($0, nil) }))
     return source
+  }
+
+  /// The source that a push sends.
+  /// - Parameters:
+  ///   - files: the keyspace keeps its copies of these, and of their side files. The same goes for `unread`.
+  ///   - indexes: the keyspace loses these.
+  func skipping(_ files: [[UInt8]], dropping indexes: [[UInt8]]) -> DirectorySource {
+    let held = Set(files.flatMap(SQLiteUnit.members) + indexes)
+    var source = self
+    source.unread.removeAll { $0.error.code == .changed && held.contains($0.path) }
+    source.skippedNames.formUnion(files)
+    let absent =
+      source.skippedNames.flatMap { SQLiteUnit.members(of: $0) + [SQLiteUnit.index(of: $0)] } + indexes
+    return source.removing(Set(absent).filter { content.entry($0) != nil })
   }
 
   package func record(of path: [UInt8]) -> DirectoryRecord? { content.entry(path)?.record }
@@ -120,60 +152,67 @@ public struct DirectorySource: SyncSource {
     try content.values.readLists(keys, visit)
   }
 
-  /// Reads again what has changed since the scan. What changes all the time or is gone moves to `unread`, so that another session
-  /// can send all the rest.
+  /// Makes `renewed` look at a path again.
+  func noteChange(of path: [UInt8]) { changes.note(path) }
+
+  /// Reads again what has changed since the scan. What changes all the time moves to `unread`, so that another session can
+  /// send all the rest. If something is gone, it may have been renamed, so new names are read too.
   ///
   /// - Returns: `nil` where no session found a change, or too many did.
   public func renewed() async throws -> DirectorySource? {
-    if let watched = options.cache.watched { return try await renewed(by: watched) }
-    await FileThreads.run { cache?.forget(changes.paths, of: content) }
-    guard let next = changes.next() else { return nil }
-    let look = try await FileThreads.run { () throws(FileError) in
-      try changes.look(at: Array(content.entries), in: location)
-    }
-    let files = try await ScannedFiles.read(look.changed, in: location)
-    var renewed = self
-    renewed.unread += look.lost + files.unread
-    renewed.content = await FileThreads.run {
-      DirectoryContent(
-        (look.unchanged + files.entries).sorted { KeyOrder.precedes($0.path, $1.path) }.markingHardLinks())
-    }
-    renewed.changes = next
-    let newest = files.newestFiles(limit: RecentWrites.examinedFiles)
-    renewed.newestFiles = newest + newestFiles.filter { !newest.contains($0) }
-    return renewed
-  }
-
-  /// A watched tree knows what has changed, so nothing else is looked at.
-  private func renewed(by watched: WatchedTree) async throws -> DirectorySource? {
-    watched.distrust(changes.paths)
-    guard let next = changes.next() else { return nil }
-    let (restless, scanned) = (next.restless, content)
-    let busy = try await FileThreads.run { [location, cache, changes] () throws(FileError) in
+    let suspects = changes.paths
+    // A watched tree knows what has changed.
+    let watched = options.cache.watched
+    watched?.distrust(suspects)
+    let (changed, gone) = try await FileThreads.run { () throws(FileError) -> ([[UInt8]], [[UInt8]]) in
       let tree = try RootedDirectory(opening: location)
       // The cache file is wrong only about a file that has other bytes under its old stamp.
-      let stale = changes.paths.filter {
-        scanned.entry($0)?.stamp == (try? tree.status(of: $0)).map(FileStamp.init)
+      let stale = suspects.filter {
+        content.entry($0)?.stamp == (try? tree.status(of: $0)).map(FileStamp.init)
       }
-      cache?.forget(stale, of: scanned)
-      return restless.map { UnreadEntry(path: $0, error: tree.changed($0)) }
+      scanned.cache?.forget(stale, of: content)
+      return watched == nil ? changes.look(at: scanned.content.entries, in: tree) : ([], [])
     }
-    var scan = try await watched.scan(location, options, meter: ScanMeter())
-    scan.withhold(busy.filter { scan.content.entry($0.path) != nil })
-    return Self.source(of: scan, location, options, next)
+    guard let next = changes.next() else { return nil }
+    var scan: DirectoryScan
+    if let watched {
+      scan = try await watched.scan(location, options, meter: ScanMeter())
+      scan.withhold(busy(next.restless, in: scan))
+    } else {
+      let mayBeRenamed = !gone.isEmpty || vanished.contains(where: suspects.contains)
+      let added = mayBeRenamed ? await FileThreads.run { ChangedNames(in: self).added } : []
+      let names = suspects.union(changed + gone + added).subtracting(next.restless)
+      scan = try await reading(names, hasNewNames: !added.isEmpty, without: next.restless)
+    }
+    return try await DirectorySource(scan, of: location, options, next, start: start, gone: vanished + gone)
+  }
+
+  /// The scan after another look at some paths. Other unread entries are not tried again.
+  private func reading(_ paths: Set<[UInt8]>, hasNewNames: Bool, without restless: Set<[UInt8]>) async throws
+    -> DirectoryScan
+  {
+    var scan = scanned
+    scan.withhold(busy(restless, in: scan))
+    let unread = exchange(&scan.unread, with: []).filter { !paths.contains($0.path) }
+    var options = options
+    if !hasNewNames { options.didWalk = nil }
+    var kept = await FileThreads.run { [scan] in KeptScan(scan, isDestination: false) }
+    let names = Dictionary(paths.map { (DirectoryKey.withoutSlash($0), true) }) { first, _ in first }
+    _ = try await kept.update(
+      names, distrusting: changes.paths.intersection(paths), expecting: WrittenFiles(), in: location, options,
+      meter: ScanMeter())
+    scan = kept.scan
+    scan.unread = (scan.unread + unread).sorted { KeyOrder.precedes($0.path, $1.path) }
+    return scan
+  }
+
+  private func busy(_ paths: Set<[UInt8]>, in scan: DirectoryScan) -> [UnreadEntry] {
+    paths.filter { scan.content.entry($0) != nil }.map {
+      UnreadEntry(path: $0, error: FileError(.changed, "keeps changing; try again when it rests"))
+    }
   }
 }
 
 extension DirectoryContent {
   var values: FileValues { FileValues(entry: { entry($0) }) }
-}
-
-extension DirectorySource {
-  /// See `UnfinishedFile.init`.
-  func unfinishedFile(changedSince time: UInt64, trace: ([UInt8]) -> WriterTraces.Trace) -> UnfinishedFile? {
-    UnfinishedFile(among: content.entries, at: location, changedSince: time, trace: trace)
-  }
-
-  /// Makes `renewed` read a file again.
-  func noteChange(of path: [UInt8]) { changes.note(path) }
 }

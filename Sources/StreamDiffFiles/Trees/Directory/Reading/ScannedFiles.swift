@@ -45,8 +45,6 @@ package final class ScannedFiles: Sendable {
 
   let found: [FoundEntry]
   private let written: WrittenFiles
-  /// By index of `found`: whether an earlier scan has supplied the entry.
-  private let isKnown: [Bool]
   private let state: AsyncCondition<State>
   /// The size of the files that no earlier scan knows.
   let bytesToRead: UInt64
@@ -57,7 +55,6 @@ package final class ScannedFiles: Sendable {
     let known = earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)
     written = earlier?.written ?? WrittenFiles()
     self.found = found
-    isKnown = known.map { $0 != nil }
     state = AsyncCondition(State(entries: known))
     bytesToRead = found.indices.reduce(0) { $0 + (known[$1] == nil ? found[$1].bytes : 0) }
   }
@@ -181,17 +178,6 @@ package final class ScannedFiles: Sendable {
 
   private var changing: [Int] {
     state.withLock { $0.errors.filter { $0.value.code == .changed }.map(\.key) }
-  }
-
-  /// The paths of the files that have changed last, among those that this scan has read.
-  func newestFiles(limit: Int) -> [[UInt8]] {
-    let read: [(time: UInt64, index: Int)] = state.withLock { state in
-      found.indices.compactMap { index in
-        guard !isKnown[index], found[index].kind == .file else { return nil }
-        return state.entries[index]?.stamp.map { ($0.changed, index) }
-      }
-    }
-    return read.sorted { $0.time > $1.time }.prefix(limit).map { found[$0.index].path }
   }
 
   /// In the order of `found`.

@@ -6,8 +6,11 @@ final class SourceChanges: Sendable {
   /// Each costs another session.
   private static let maximumRenewals = PushMachine.maximumRenewals
 
-  /// When the directory was looked at, on the clock of its files.
-  private let start: timespec
+  /// After so many renewals, every change of a file counts against it, so that many busy files cannot exhaust them.
+  private static let patientRenewals: Int = 10
+
+  /// When the directory was looked at, on the clock of its files, in Unix nanoseconds.
+  let start: UInt64
   /// The paths that this session found changed.
   private let found = Mutex<Set<[UInt8]>>([])
   /// The paths that earlier sessions found changed, and the number of those sessions.
@@ -24,7 +27,7 @@ final class SourceChanges: Sendable {
     (self.earlier, self.renewals) = (earlier, renewals)
     var now = timespec()
     clock_gettime(CLOCK_REALTIME_COARSE, &now)
-    start = now
+    start = UInt64(now.tv_sec) * 1_000_000_000 + UInt64(now.tv_nsec)
   }
 
   var paths: Set<[UInt8]> { found.withLock { $0 } }
@@ -41,36 +44,23 @@ final class SourceChanges: Sendable {
       renewals: renewals + 1)
   }
 
-  /// Finds out what has changed. A session stops at the first change that it finds: times tell the others.
-  ///
-  /// - Returns: `changed` has to be read again. `lost` is gone or of another kind now, or was found changed twice.
-  func look(
-    at entries: [DirectoryEntry], in location: TreeLocation
-  ) throws(FileError) -> (unchanged: [DirectoryEntry], changed: [FoundEntry], lost: [UnreadEntry]) {
-    let tree = try RootedDirectory(opening: location)
-    let found = found.withLock(\.self)
-    var (unchanged, changed, lost): ([DirectoryEntry], [FoundEntry], [UnreadEntry]) = ([], [], [])
+  /// Finds out what has changed. A session stops at the first change that it finds: times tell the others. Blocks.
+  /// - Returns: the paths of the entries that must be read again, and of those that are gone or of another kind now.
+  func look(at entries: some Sequence<DirectoryEntry>, in tree: RootedDirectory) -> (
+    changed: [[UInt8]], gone: [[UInt8]]
+  ) {
+    var (changed, gone): ([[UInt8]], [[UInt8]]) = ([], [])
     for entry in entries {
-      do throws(FileError) {
-        let status = try tree.status(of: entry.path)
-        let isFound = found.contains(entry.path)
-        guard status.st_mode & S_IFMT == entry.attributes?.special?.fileType ?? entry.kind.mode,
-          !(isFound && earlier.contains(entry.path))
-        else {
-          throw tree.changed(entry.path)
-        }
-        let isOld = (status.st_ctim.tv_sec, status.st_ctim.tv_nsec) < (start.tv_sec, start.tv_nsec)
-        if entry.kind == .directory || isOld && !isFound {
-          unchanged.append(entry)
-        } else {
-          changed.append(FoundEntry(entry.path, status, isArchive: entry.attributes != nil))
-        }
-      } catch {
-        guard error.concernsOneSource, !entry.path.isEmpty else { throw error }
-        lost.append(UnreadEntry(path: entry.path, error: error))
+      guard let status = try? tree.status(of: entry.path),
+        status.st_mode & S_IFMT == entry.attributes?.special?.fileType ?? entry.kind.mode
+      else {
+        gone.append(entry.path)
+        continue
       }
+      if entry.kind != .directory, FileStamp(status).changed >= start { changed.append(entry.path) }
     }
-    return (unchanged, changed, lost)
+    if renewals >= Self.patientRenewals { changed.forEach(note) }
+    return (changed, gone)
   }
 }
 
