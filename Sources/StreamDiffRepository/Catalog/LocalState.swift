@@ -24,9 +24,7 @@ package struct LocalState: Hashable, Sendable {
   /// `streamdiff/repositories` in the user's state directory, and `indexes` in the directory of the scan cache.
   package static var standard: LocalState {
     LocalState(
-      stateDirectory: UserDirectory.state.path(home: StorageEnvironment.process.home).map {
-        $0 + "/repositories"
-      },
+      stateDirectory: UserDirectory.state.path().map { $0 + "/repositories" },
       cacheDirectory: ScanCache.standard.directory.map { $0 + "/indexes" })
   }
 }

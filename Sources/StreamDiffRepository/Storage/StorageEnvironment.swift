@@ -6,7 +6,7 @@ import StreamDiffFiles
 package struct StorageEnvironment: Sendable {
   static let process = StorageEnvironment(
     variable: { name in getenv(name).map { PathText.string(cString: $0) } }, file: readFile,
-    accountHome: { Self.accountHome })
+    accountHome: { UserName.ownHome })
 
   let variable: @Sendable (String) -> String?
   /// Returns the content of a file, or `nil` if it does not exist.
@@ -30,17 +30,6 @@ package struct StorageEnvironment: Sendable {
   subscript(name: String) -> String? {
     variable(name).map { String(decoding: Array($0.utf8)[...].trimmingSpace, as: UTF8.self) }
       .flatMap { $0.isEmpty ? nil : $0 }
-  }
-
-  private static var accountHome: String? {
-    var (entry, buffer) = (passwd(), [CChar](repeating: 0, count: 16 << 10))
-    return buffer.withUnsafeMutableBufferPointer { buffer in
-      var found: UnsafeMutablePointer<passwd>?
-      guard let start = buffer.baseAddress, getpwuid_r(geteuid(), &entry, start, buffer.count, &found) == 0,
-        found != nil
-      else { return nil }
-      return entry.pw_dir.map { PathText.string(cString: $0) }
-    }
   }
 
   /// Reads sequentially, so that the file may be a pipe or /dev/null.

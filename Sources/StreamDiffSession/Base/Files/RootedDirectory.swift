@@ -98,7 +98,7 @@ package final class RootedDirectory {
     try openEntry(path, Self.pathOnly | (DirectoryKey.isDirectory(path) ? O_DIRECTORY : 0))
   }
 
-  private func openEntry(_ path: [UInt8], _ flags: Int32) throws(FileError) -> OpenFile {
+  package func openEntry(_ path: [UInt8], _ flags: Int32) throws(FileError) -> OpenFile {
     let (parent, name) = try parent(of: path)
     let descriptor = withCString(name) {
       openat(parent.descriptor, $0, flags | noFollow | O_CLOEXEC)

@@ -11,13 +11,17 @@ package enum UserDirectory {
 
   /// The directory of the scan caches; `nil` if they are off.
   package static var scans: String? {
-    func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
-    if let chosen = variable("STREAMDIFF_CACHE_DIR") { return chosen.isEmpty ? nil : chosen }
-    return cache.path(home: variable("HOME")).map { $0 + "/scans" }
+    guard let chosen = getenv("STREAMDIFF_CACHE_DIR").map({ PathText.string(cString: $0) }) else {
+      return cache.path().map { $0 + "/scans" }
+    }
+    return chosen.isEmpty ? nil : chosen
   }
 
-  /// - Returns: `nil` if neither the directory's variable nor the home directory is set.
-  package func path(home: String? = UserDirectory.absolutePath(in: "HOME")) -> String? {
+  /// A service without `HOME` finds its account's cache and state, but not the credentials of that account's shell.
+  /// - Returns: `nil` if neither the directory's variable nor a home directory is known.
+  package func path() -> String? {
+    lazy var home: String? =
+      Self.absolutePath(in: "HOME") ?? (self == .configuration ? nil : UserName.ownHome)
     let (variable, standard) =
       switch self {
       case .cache: ("XDG_CACHE_HOME", "/.cache")
