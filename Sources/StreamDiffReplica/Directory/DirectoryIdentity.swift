@@ -3,8 +3,8 @@ public import StreamDiffStorage
 
 /// What a data directory says of itself to other replicas, and of them, in small files:
 ///
-///     identity     "streamdiff directory ID CHECKSUM\n": 32 hexadecimal digits, drawn at random when somebody
-///                  first asks, and the CRC32C of what precedes the last space, in hexadecimal without leading
+///     identity     "streamdiff directory ID CHECKSUM\n": 32 hexadecimal digits, drawn at random at the first
+///                  start, and the CRC32C of what precedes the last space, in hexadecimal without leading
 ///                  zeros
 ///     members      only in a group: its members as the directory knew them last (GroupMembers.encode), and the CRC32C of that
 ///                  u32 LE; for who has lost the state, which has them too

@@ -137,6 +137,8 @@ public final class StreamDiffServer: Sendable {
       settings.recordsEpochs = true
       settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2, diskFloor: $3) }
       let (replica, membership) = try Membership.open(settings, plan: plan, dialer: dialer, logger: logger)
+      // Clients would take a copy of the directory from before it had an id for another group.
+      _ = try? replica?.directoryID()
       snapshots.load()
       return (tuning, replica, membership)
     }
