@@ -16,8 +16,8 @@ struct Status: AsyncParsableCommand {
         streamdiff status --json | jq .keyspaces
         streamdiff status --sessions --watch
 
-      With NAME, it shows the channels, the machines that need attention and the last five moves, and finds its token as \
-      `publish` does. With --repo, it shows only the channels. Without NAME, it shows the server's state, keyspaces and sessions.
+      With NAME, it shows the keyspace's size and last change, its channels, the machines that need attention and the last \
+      five moves, and finds its token as `publish` does. With --repo, it shows only the channels. Without NAME, it shows the server's state, keyspaces and sessions.
 
       \(Exit.table)
       """)

@@ -30,6 +30,7 @@ public final class Replica: Sendable {
   /// Takes the events that leave no record in the state, from the call that has caused them.
   let onRemoval: SharedClosure<@Sendable (FleetEvent) -> Void> = SharedClosure()
   let fileCounter = FileCounter()
+  let changeTimes: ChangeTimes
   let space: SpaceMeter = SpaceMeter()
   /// `nil` for a single server, whose commits cross no link.
   let bulk: BulkAdmission?
@@ -91,6 +92,7 @@ public final class Replica: Sendable {
     self.watchdog = watchdog
     bulk = parts.hasPeers ? BulkAdmission() : nil
     watches = WatchHub(feed: parts.changes, history: parts.logHistory)
+    changeTimes = ChangeTimes(of: parts.store, in: configuration.directory)
     patches = RootPatchKeeper(of: parts, configuration, logger: logger)
     threads = Mutex(
       ReplicaPart.allCases.map { part in
@@ -408,6 +410,7 @@ public final class Replica: Sendable {
     patches.stop()
     parts.finish(ReplicaError(.unavailable, "the server is going down"))
     for thread in threads { thread.join() }
+    changeTimes.stop()
     try parts.close()
   }
 

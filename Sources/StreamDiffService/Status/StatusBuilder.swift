@@ -117,7 +117,8 @@ struct StatusBuilder: Sendable {
   }
 
   func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {
-    view.keyspaces.map { keyspace in
+    let times = replica.changeTimes.times
+    return view.keyspaces.map { keyspace in
       var status = StatusResponse.KeyspaceStatus()
       var position: KeyspacePosition?
       do {
@@ -132,6 +133,7 @@ struct StatusBuilder: Sendable {
       status.entries = position?.entries ?? 0
       status.bytes = position?.bytes ?? 0
       status.index = view.index
+      status.changed = times[keyspace.name] ?? 0
       status.hasUnfinishedPush = view.pushState(of: keyspace.name).isUnfinished
       return status
     }

@@ -18,6 +18,8 @@ public struct ServerStatus: Sendable {
     public let damage: String?
     /// Whether a directory push has changed the keyspace and has not completed.
     public let hasUnfinishedPush: Bool
+    /// When the server last applied a change, in Unix seconds; `nil` if that is unknown.
+    package let changed: UInt64?
   }
 
   public struct Member: Sendable {
@@ -132,7 +134,7 @@ public struct ServerStatus: Sendable {
       Keyspace(
         name: $0.name, root: $0.root, entries: $0.entries, files: $0.files, bytes: $0.bytes, kind: $0.kind,
         index: $0.index.rawValue, damage: $0.damage.isEmpty ? nil : $0.damage,
-        hasUnfinishedPush: $0.hasUnfinishedPush)
+        hasUnfinishedPush: $0.hasUnfinishedPush, changed: $0.changed == 0 ? nil : $0.changed)
     }
     members = response.members.map {
       Member(

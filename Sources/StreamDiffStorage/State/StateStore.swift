@@ -55,6 +55,8 @@ public final class StateStore: Sendable {
     var versioned: Set<KeyspaceName> = []
     /// The keyspaces that have a `DeadlineIndex`.
     var expiring: Set<KeyspaceName> = []
+    /// By keyspace id, the last commit that has changed an entry since the state was opened.
+    var lastChanges: [UInt32: LogIndex] = [:]
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
     var digestAudit: DigestAudit?
@@ -117,6 +119,11 @@ public final class StateStore: Sendable {
   /// All stored keyspaces, sorted by name: also histories, and keyspaces that were never published.
   public var keyspaces: [KeyspaceRecord] {
     published.withLock { $0.keyspaces.values.sorted { $0.name < $1.name } }
+  }
+
+  /// The last commit that has changed each keyspace, if one has since the state was opened.
+  package var lastChanges: [KeyspaceName: LogIndex] {
+    published.withLock { state in state.keyspaces.compactMapValues { state.lastChanges[$0.id] } }
   }
 
   public func keyspace(named name: KeyspaceName) -> KeyspaceRecord? {
@@ -219,6 +226,7 @@ public final class StateStore: Sendable {
             state.findVersioned()
             keyspaceChanges.add(1, ordering: .sequentiallyConsistent)
           }
+          for id in transaction.overlay.keyspaces { state.lastChanges[id] = index }
           state.writers = transaction.writers
           if let epochs { state.epochs = epochs }
           state.members = transaction.members

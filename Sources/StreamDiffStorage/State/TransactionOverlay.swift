@@ -28,6 +28,8 @@ struct TransactionOverlay {
   private var keys: [UInt8] = []
   private var values: [UInt8] = []
   private var items: [Item] = []
+  /// The keyspaces of the items. One may repeat.
+  private(set) var keyspaces: [UInt32] = []
   /// Index into `items` plus one; 0 is a free slot. The size is a power of two, and at most half is used.
   private var slots = [Int32](repeating: 0, count: 256)
 
@@ -57,6 +59,7 @@ struct TransactionOverlay {
       items.append(
         Item(
           hash: hash, keyspace: keyspace, start: keys.count, length: key.count, record: record, value: start))
+      if keyspaces.last != keyspace { keyspaces.append(keyspace) }
       keys.append(contentsOf: key)
       slots[slot] = Int32(items.count)
     }

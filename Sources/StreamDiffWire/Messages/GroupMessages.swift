@@ -103,6 +103,8 @@ public struct StatusResponse: WireMessage {
     public var hasUnfinishedPush = false
     /// The files and links of a directory keyspace; `nil` unless the server has counted them.
     package var files: Int?
+    /// When the member last applied a change, in Unix seconds; 0 if that is unknown.
+    package var changed: UInt64 = 0
     public init() {}
   }
 
@@ -240,6 +242,7 @@ extension StatusResponse.KeyspaceStatus {
     index = LogIndex(message.index)
     damage = try ProtoCoding.string(message.damage, "damage")
     hasUnfinishedPush = message.unfinished_push != 0
+    changed = message.changed
     files = try ProtoCoding.files(message.files)
   }
 
@@ -252,6 +255,7 @@ extension StatusResponse.KeyspaceStatus {
     message.index = index.rawValue
     message.damage = arena.string(damage)
     message.unfinished_push = hasUnfinishedPush ? 1 : 0
+    message.changed = changed
     message.files = ProtoCoding.files(files, in: &arena)
   }
 }

@@ -38,30 +38,28 @@ struct ChannelStatus {
   }
 
   mutating func lines() async throws -> [String] {
-    let (overview, unreadTags) = try await overview(of: try await history(needsVersions: true))
+    let log = try await history()
+    // Only a keyspace without versions needs the count of its files, for which the server refreshes all roots.
+    let server = try await client.status(roots: log.head == nil)
+    let (overview, unreadTags) = try await overview(of: log, on: server)
     let output = ChannelStatusOutput(
-      overview: overview, selection: selection, connection: connection, unreadTags: unreadTags)
+      overview: overview, selection: selection, connection: connection, unreadTags: unreadTags,
+      content: server.keyspaces.first { $0.name == selection.keyspace.description }, head: log.head)
     return connection.json ? [output.json.text] : output.lines
   }
 
-  /// Also serves a keyspace without versions, which may have followers or be a mirror's target.
   mutating func overview(lagLimit: Duration) async throws -> ChannelOverview {
-    try await overview(of: try await history(needsVersions: false), lagLimit: lagLimit).overview
+    try await overview(of: history(), on: client.status(roots: false), lagLimit: lagLimit).overview
   }
 
-  /// - Parameter needsVersions: refuses a keyspace without versions, unless it is a mirror's target and so has a lag to show.
-  private func history(needsVersions: Bool) async throws -> VersionLog {
+  /// Empty for a keyspace without versions.
+  private func history() async throws -> VersionLog {
     do {
       return try await log()
     } catch {
       guard error.isNotVersioned, selection.channel == nil else { throw error }
-      if needsVersions, try await mirrorLag() == nil { throw error }
       return VersionLog()
     }
-  }
-
-  private func mirrorLag() async throws -> Duration? {
-    try await client.status(roots: false).mirrorLag(of: selection.keyspace)
   }
 
   /// Names a tag in any case, so that the ledger comes too.
@@ -70,7 +68,9 @@ struct ChannelStatus {
       of: "", movesOf: (selection.channel ?? .stable).description)
   }
 
-  private mutating func overview(of log: VersionLog, lagLimit: Duration = FleetVerdict.defaultLagLimit)
+  private mutating func overview(
+    of log: VersionLog, on server: ServerStatus, lagLimit: Duration = FleetVerdict.defaultLagLimit
+  )
     async throws -> (overview: ChannelOverview, unreadTags: Int)
   {
     let channel = selection.channel?.description
@@ -84,7 +84,7 @@ struct ChannelStatus {
     }
     let overview = ChannelOverview(
       log, moves: known?.moves ?? [:], reports, only: selection.channel,
-      mirrorLag: try await mirrorLag(), lagLimit: lagLimit)
+      mirrorLag: server.mirrorLag(of: selection.keyspace), lagLimit: lagLimit)
     if let channel, overview.channels.isEmpty {
       throw ClientFailure(.failed, "\(selection.keyspace) has no channel \(channel)").with(.listVersions)
     }

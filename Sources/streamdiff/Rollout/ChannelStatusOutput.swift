@@ -13,13 +13,16 @@ struct ChannelStatusOutput {
   let connection: Connection
   /// The number of tags whose moves were not read.
   let unreadTags: Int
+  let content: ServerStatus.Keyspace?
+  /// The newest version.
+  let head: VersionLog.Version?
 
   private var keyspace: KeyspaceName { selection.keyspace }
   private var name: String { selection.name }
 
   var lines: [String] {
     let sections: [[String]] = [
-      [headline], channelLines, overview.status.batchLines, attentionLines, otherLines,
+      [headline] + contentLines, channelLines, overview.status.batchLines, attentionLines, otherLines,
       overview.verdict.mirrorLines,
       moveLines, stepLines,
     ]
@@ -32,17 +35,33 @@ struct ChannelStatusOutput {
       ("moves", .array(overview.latestMoves.map(\.json))), ("unread_tags", .number(unreadTags)),
       ("rollout", overview.status.json(of: keyspace)), connection.json(for: overview.waysOut, in: keyspace),
       ("verdict", .object(overview.verdict.fields)),
+      ("bytes", content.map { .number($0.bytes) } ?? .null),
+      ("changed", lastChange.map { .string(readable(timestamp: $0)) } ?? .null),
     ])
+  }
+
+  private var lastChange: UInt64? { head?.created ?? content?.changed }
+
+  private var contentLines: [String] {
+    guard let content else { return [] }
+    if let damage = content.damage { return ["cannot be compared: \(damage)"] }
+    let count =
+      head == nil ? "\(EntryCount(content.kind, entries: content.entries, files: content.files)), " : ""
+    let time = lastChange.map { "\(Self.age($0)), at \(readable(timestamp: $0))" } ?? "at an unknown time"
+    return ["\(count)\(readable(bytes: content.bytes)), last changed \(time)"]
+      + (content.hasUnfinishedPush ? ["warning: \(PushState.warning(about: keyspace))"] : [])
   }
 
   private var headline: String {
     let counts = overview.status.counts
-    guard counts.total > 0 else { return "\(name): no machine has reported" }
+    guard counts.total > 0 else {
+      return "\(name): \(head == nil ? "no versions" : "no machine has reported")"
+    }
     return "\(name): \(machineCount(counts.total)) (\(Tint.states(in: overview.status.statesText)))"
   }
 
   private var channelLines: [String] {
-    guard !overview.channels.isEmpty else { return ["No version is on a channel."] }
+    guard !overview.channels.isEmpty else { return head == nil ? [] : ["No version is on a channel."] }
     let rows: [[String]] = overview.channels.prefix(Self.listedChannels).map { channel in
       [
         channel.name.isEmpty ? "(newest)" : channel.name, channel.version?.name ?? "none",
@@ -99,7 +118,7 @@ struct ChannelStatusOutput {
 
   private var stepLines: [String] {
     var lines = connection.lines(for: overview.waysOut, in: keyspace)
-    if overview.channels.isEmpty {
+    if overview.channels.isEmpty, head != nil {
       lines.append("To create one: \(connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"]))")
     }
     if overview.attention.unlisted + overview.others.unlisted > 0 {

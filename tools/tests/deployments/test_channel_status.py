@@ -3,6 +3,8 @@
 import json
 import re
 import shlex
+import time
+from datetime import datetime
 
 import grpc
 import pytest
@@ -11,6 +13,7 @@ from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from local_files import write_tree
 from stock_files import module
+from streamdiff_tools import wait_until
 
 
 @pytest.fixture
@@ -72,13 +75,38 @@ def test_a_watch_sees_a_new_channel(publish, tmp_path):
         watch.wait_until(lambda: '"channel":"canary"' in watch.stdout.read_text(), "the new channel")
 
 
+def test_any_keyspace_shows_its_size_and_its_last_change(publish, server, tmp_path):
+    def changed(name):
+        return datetime.fromisoformat(status(name)["changed"]).timestamp()
+
+    start = int(time.time())
+    publish("First")
+    command("push", write_tree(tmp_path / "home", {"a": bytes(range(256)) * 20, "b": b"b"}), "home")
+    command("put", "key", "value", "--keyspace=plain")
+    for name, size in ("home", r"2 files, 5\.\d kB"), ("plain", "1 entry, 8 B"), ("site", r"\d+ B"):
+        assert re.search(rf"^{size}, last changed .* ago, at ", command("status", name).stdout, re.M)
+        assert start <= changed(name) <= time.time()
+    assert status("plain")["bytes"] == 8
+
+    # A server that was killed replays its log, which is no new change.
+    before = changed("home"), changed("plain")
+    saved = server.data_dir / "changes"
+    wait_until(
+        lambda: time.time() > max(before) + 1 and saved.exists() and "plain" in saved.read_text(), 60, "the file"
+    )
+    server.kill()
+    server.start()
+    command("put", "key", "other", "--keyspace=plain")
+    assert changed("home") == before[0] and changed("plain") > before[1]
+
+
 def test_mistakes_get_an_answer(publish):
     publish("First")
     command("put", "key", "value", "--keyspace=plain")
     for words, code, answer in [
         ("status sight", 1, "available: site"),
         ("status site:stabel", 1, "no channel stabel; `streamdiff version log site`"),
-        ("status plain", 5, "no versions; `streamdiff publish SOURCE plain`"),
+        ("status plain:stable", 5, "no versions; `streamdiff publish SOURCE plain`"),
         ("status site --sessions", 64, "leave out NAME"),
         ("status localhost:7400", 64, "--server"),
         ("version log site --keyspace site", 64, "either NAME or --keyspace"),

@@ -3335,7 +3335,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[10] =
 {
   {
     "name",
@@ -3445,9 +3445,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "changed",
+    52,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__KeyspaceStatus, changed),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__keyspace_status__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
+  9,   /* field[9] = changed */
   6,   /* field[6] = damage */
   2,   /* field[2] = entries */
   8,   /* field[8] = files */
@@ -3461,7 +3474,7 @@ static const ProtobufCIntRange streamdiff__v1__keyspace_status__number_ranges[2 
 {
   { 1, 0 },
   { 50, 7 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
 {
@@ -3471,7 +3484,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
   "Streamdiff__V1__KeyspaceStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__KeyspaceStatus),
-  9,
+  10,
   streamdiff__v1__keyspace_status__field_descriptors,
   streamdiff__v1__keyspace_status__field_indices_by_name,
   2,  streamdiff__v1__keyspace_status__number_ranges,

@@ -660,10 +660,14 @@ struct  Streamdiff__V1__KeyspaceStatus
    * only with count_files
    */
   Streamdiff__V1__FileCount *files;
+  /*
+   * Unix seconds at which this member last applied a change to the keyspace; 0: unknown
+   */
+  uint64_t changed;
 };
 #define STREAMDIFF__V1__KEYSPACE_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__keyspace_status__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, 0, NULL }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__MemberStatus
