@@ -18,11 +18,12 @@ struct Pull: NamedCommand {
         streamdiff pull ./copy --repo https://cdn.example.com/site --trust key.pub
 
       Only what differs is fetched, and each file has its old or its new content, whatever happens. In a directory, a pull \
-      deletes and replaces only unedited files that an earlier pull wrote. It lists other files that are in the way, and \
-      exits with 2; --delete makes DEST equal to the keyspace. --follow always undoes edits of the keyspace's files.
+      deletes only unedited files that a pull wrote, and also replaces those that a pull found equal. It lists other \
+      files that are in the way, and exits with 2. --replace overwrites them, and --delete makes DEST equal to the \
+      keyspace. --follow undoes edits of pulled files, except in SQLite databases. No pull changes a database that is open.
 
-      A pull that has no record of earlier pulls into DEST lists the files that the keyspace lacks or has with other \
-      content, and exits with 2. --delete and --no-delete both replace the latter, and say what to do with the former.
+      Without a record of earlier pulls into DEST, a pull that meets a file with other content changes nothing, and exits \
+      with 5. It lists the files that the keyspace lacks, and exits with 2, until you add --delete, --no-delete or --replace.
 
       After an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
       created: a directory, or a file of NDJSON in key order. If DEST is a link to a file, that file is written; "-" \
@@ -93,6 +94,8 @@ struct Pull: NamedCommand {
     @OptionGroup var output: DestinationFormatOptions
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Also delete or replace files that no pull wrote, or that were edited.") var delete = false
+    @Flag(help: "Overwrite the keyspace's paths, whoever wrote them, and keep all others.") var replace =
+      false
     @Flag(help: "Delete nothing, not even what an earlier pull wrote.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Pull even if the source was restored to an older state, or holds an unfinished push.")
@@ -179,9 +182,10 @@ struct Pull: NamedCommand {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
     }
-    if flags.noDelete, flags.delete || flags.deleteAnyway {
+    if flags.noDelete || flags.replace, flags.delete || flags.deleteAnyway {
       let other = flags.delete ? "--delete" : "--delete-anyway"
-      throw ValidationError("--no-delete and \(other) contradict each other")
+      throw ValidationError(
+        "\(flags.replace ? "--replace" : "--no-delete") and \(other) contradict each other")
     }
     try ReportFlags.check(name: flags.name)
     _ = try tunables.requested()
@@ -266,8 +270,9 @@ struct Pull: NamedCommand {
   private func options(excluding patterns: [String]) -> PullOptions {
     var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
     options.paths = flags.paths
-    options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.deletions = flags.noDelete || flags.replace ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.deletesOtherFiles = flags.delete
+    options.replacesOtherFiles = flags.replace
     options.acceptsLoss = flags.acceptLoss
     options.format = flags.output.format
     options.keyField = flags.output.key

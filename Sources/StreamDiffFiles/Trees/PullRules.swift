@@ -17,6 +17,8 @@ public struct PullRules: Sendable {
   var records: PullRecordStore?
   /// Deletes and replaces files even if the record does not list them.
   var deletesOtherFiles: Bool = false
+  /// Replaces such files, but does not delete them.
+  var replacesOtherFiles: Bool = false
   var deletionTally: DeletionTally?
   /// Set if the pull keeps the files that are edited while it runs.
   var attempts: PullAttempts?
@@ -43,6 +45,9 @@ public struct PullRules: Sendable {
 
   /// Whether files stay because no pull wrote them, or somebody has edited them.
   var keepsForeignFiles: Bool { records != nil && !deletesOtherFiles }
+
+  /// Whether such files also stay if the keyspace has other content.
+  var keepsEdits: Bool { keepsForeignFiles && !replacesOtherFiles }
 
   /// Whether the guard applies to a copy of so many keys. A follower's last key is no mass deletion.
   func guards(keys count: Int) -> Bool { isGuarded && !(follows && count == 1) }
@@ -157,6 +162,8 @@ public struct ComparedContent: SyncSource {
   public func differsOnlyInSetIDBits(_ operation: PlannedOperation) -> Bool {
     (content as? DirectoryContent)?.setIDBits(operation) != nil
   }
+
+  var hasUnopenedFiles: Bool { keptFiles?.unopened.isEmpty == false }
 
   /// The bytes of all files, or of all keys and values.
   var bytes: UInt64 { (content as? DirectoryContent)?.fileBytes ?? UInt64(tree.bytes) }

@@ -128,7 +128,8 @@ extension Push: ShortHelpCommand {
 extension Pull: ShortHelpCommand {
   static let commonOptions = [
     "--keyspace", "--at", "--dry-run", "--verbose", "--follow",
-    "--exclude", "--delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca", "--repo",
+    "--exclude", "--replace", "--delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca",
+    "--repo",
     "--json",
   ]
 }

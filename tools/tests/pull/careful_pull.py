@@ -81,7 +81,7 @@ def combinations(server, work):
     for kind in ("directory", "plain"):
         run("push", write(NEW, work / f"new-{kind}", kind), "--keyspace", f"all-{kind}", server=server)
         for delete, exclude in itertools.product(
-            (["--delete"], ["--no-delete"], ["--delete", "--delete-anyway"]), ([], EXCLUDE)
+            (["--delete"], ["--replace"], ["--delete", "--delete-anyway"]), ([], EXCLUDE)
         ):
             flags = [*delete, *exclude]
             where = f"{kind} {' '.join(flags)}"
@@ -89,7 +89,7 @@ def combinations(server, work):
             leave = excluded if exclude else lambda path: False
             goal = {path: text for path, text in NEW.items() if not leave(path)}
             goal |= {
-                path: text for path, text in OLD.items() if leave(path) or path not in goal and "--no-delete" in flags
+                path: text for path, text in OLD.items() if leave(path) or path not in goal and "--replace" in flags
             }
             told = json.loads(
                 run("pull", dest, "--keyspace", f"all-{kind}", "--dry-run", "--json", *flags, server=server).stdout
@@ -318,7 +318,9 @@ def mounted_below(server, work):
             server=server,
         )
         result = json.loads(
-            run("pull", dest, "--keyspace", "mounts", "--delete-anyway", "--json", server=server, codes=(2,)).stdout
+            run(
+                "pull", dest, "--keyspace", "mounts", "--delete", "--delete-anyway", "--json", server=server, codes=(2,)
+            ).stdout
         )
         require({each["path"] for each in result["skipped"]} == {"below/", "idle/"}, f"skipped {result['skipped']}")
         require(read(dest) == {"a": "1"}, f"there: {read(dest)}")

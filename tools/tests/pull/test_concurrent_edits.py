@@ -168,8 +168,10 @@ def test_an_edit_survives_the_second_scan_after_a_full_disk(server: Server, tmp_
 
 
 def test_a_follower_undoes_an_edit_in_the_same_round(server: Server, tmp_path: Path) -> None:
+    dest = tmp_path / "dest"
+    push(tmp_path, {"file": b"old"}, "--server", server.address)
+    run("pull", dest, server=server)
     push(tmp_path, {"file": b"new"}, "--server", server.address)
-    dest = write_tree(tmp_path / "dest", {"file": b"old"})
     with pull_held_at_sync(tmp_path, dest, "--follow", "--server", server.address) as pull:
         write_tree(dest, {"file": b"mine"})
         release(tmp_path)

@@ -75,18 +75,65 @@ def test_a_pull_passes_once_dest_has_nothing_to_lose(server, tmp_path, remedy):
     assert read_tree(dest) == release(2 if remedy == "push it back" else 1)
 
 
-def test_the_first_format_of_the_origin_keeps_its_meaning(server, tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+def test_the_guard_moves_with_the_directory(server, tmp_path):
+    lose_the_latest_push(server, tmp_path, push, "pull", tmp_path / "dest")
+    moved = (tmp_path / "dest").rename(tmp_path / "moved")
+    for _ in range(2):
+        assert "--accept-loss" in run("pull", moved, server=server, codes=(5,)).stderr
+    assert read_tree(moved) == release(2)
+
+
+@pytest.mark.parametrize("flags", [[], ["--file"]], ids=["keys", "file"])
+def test_a_destination_that_is_a_file_has_the_guard_too(server, tmp_path, flags):
+    def send(server, work, number):
+        source = write_tree(work, {"source.ndjson": b'{"key":"k","value":"%d"}\n' % number})
+        run("push", source / "source.ndjson", *flags, server=server)
+
+    command = ("pull", tmp_path / "copy.ndjson", *flags)
+    lose_the_latest_push(server, tmp_path, send, *command)
+    assert "--accept-loss" in run(*command, server=server, codes=(5,)).stderr
+    assert '"2"' in (tmp_path / "copy.ndjson").read_text()
+
+
+def test_a_copy_of_a_server_that_nobody_has_pulled_from_counts_as_restored(server, tmp_path):
+    dest = tmp_path / "dest"
+    assert server.stop() == 0 and (server.data_dir / "identity").exists()
+    server.start()
     push(server, tmp_path, 1)
-    dest = write_tree(tmp_path / "dest", release(2))
-    origin = tmp_path / f"state/streamdiff/pulls/{hashlib.sha256(bytes(dest.resolve())).hexdigest()}.origin"
-    origin.parent.mkdir(parents=True, mode=0o700)
+    assert server.stop() == 0
+    copy = shutil.copytree(server.data_dir, tmp_path / "copy")
+    server.start()
+    push(server, tmp_path, 2)
+    run("pull", dest, server=server)
+    server.kill()
+    server.data_dir = copy
+    server.start()
+    assert "--accept-loss" in run("pull", dest, server=server, codes=(5,)).stderr
+    assert read_tree(dest) == release(2)
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_a_record_of_format_1_takes_over_its_origin(server, tmp_path, monkeypatch, is_moved):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    records, dest = tmp_path / "state/streamdiff/pulls", tmp_path / "dest"
+    push(server, tmp_path, 1)
+    run("pull", dest, server=server)
+    [record] = records.iterdir()
+    present = record.read_bytes()
+    record.write_bytes(b"\x01" + present[1:37] + present[37 + 320 :])
     scan = run_json("scan", server=server)
     # The server has never had this epoch.
+    origin = records / f"{hashlib.sha256(bytes(dest.resolve())).hexdigest()}.origin"
     origin.write_text(f"default {scan['group_id']}-{'1' * 32} {scan['index']} 0 {'2' * 64}")
-    assert "--accept-loss" in run("pull", dest, server=server, codes=(5,)).stderr
-    root = run_json("pull", dest, "--delete", "--accept-loss", server=server)["root"]
-    assert origin.read_text() == f"default {scan['history']} {scan['index']} 0 {root}"
+    if is_moved:
+        dest = dest.rename(tmp_path / "moved")
+    push(server, tmp_path, 2)
+    for _ in range(2):
+        assert "--accept-loss" in run("pull", dest, server=server, codes=(5,)).stderr
+    root = run_json("pull", dest, "--accept-loss", server=server)["root"]
+    [record] = records.glob("*.files")
+    assert f"default {scan['history']} ".encode() in record.read_bytes() and root.encode() in record.read_bytes()
+    assert read_tree(dest) == release(2) and (is_moved or not origin.exists())
 
 
 @pytest.mark.parametrize("deploys", [False, True])

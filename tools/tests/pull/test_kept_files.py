@@ -1,18 +1,20 @@
-"""A pull into a directory deletes and replaces only the unedited files that an earlier pull wrote there."""
+"""A pull into a directory deletes only the unedited files that an earlier pull wrote there."""
 
 import json
+import os
 import random
 import shutil
 import struct
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from background_command import BackgroundCommand
 from file_trees import is_partial, read_tree
-from local_files import write_tree
+from local_files import run_unprivileged, write_tree
 from shared_server import own_keyspace
-from streamdiff_tools import run, run_json
+from streamdiff_tools import BINARY, run, run_json, wait_until
 from test_sync_after_kill import kill_after_rename
 
 server = own_keyspace
@@ -97,28 +99,139 @@ def test_only_unedited_files_of_earlier_pulls_are_deleted(site, tmp_path, monkey
     assert counts(site.pull(*flags, "--delete")) == (kept, 0, 0)
 
 
-def test_a_pull_without_a_record_lists_the_extra_files_once(site):
+@pytest.mark.parametrize("answer", ["--no-delete", "--replace"])
+def test_a_pull_without_a_record_lists_the_extra_files_until_it_gets_an_answer(site, answer):
     site.push(PAGES)
     history = {f".git/objects/{number}": b"%d" % number for number in range(30)}
     write_tree(site.dest, PAGES | OWN | history)
-    for flags in (["--dry-run"], ["--delete-anyway"]):
+    for flags in (["--dry-run"], ["--delete-anyway"], []):
         said = run("pull", site.dest, *flags, *site.place, codes=(2,)).stderr
         assert all(text in said for text in (*OWN, "30 files in .git/", "--delete ", "--no-delete "))
-    assert counts(site.pull()) == (0, 32, 0)
+    assert counts(site.pull(answer)) == counts(site.pull()) == (0, 32, 0)
     assert site.files() == PAGES | OWN | history
 
 
-@pytest.mark.parametrize("flag", ["--delete", "--no-delete"])
-def test_a_pull_without_a_record_replaces_a_file_only_if_asked(site, flag):
-    site.push(PAGES)
+@pytest.mark.parametrize("flag", ["--delete", "--replace", "--exclude=/site/0.html"])
+def test_a_pull_without_a_record_changes_nothing_beside_a_file_that_differs(site, flag):
+    site.push(PAGES | {"new": b"new"})
     held = PAGES | {"site/0.html": b"outdated, or an edit"}
     write_tree(site.dest, held)
-    for flags in (["--dry-run"], [], ["--delete-anyway"]):
-        [skipped] = site.pull(*flags, code=2)["skipped"]
-        assert skipped["path"] == "site/0.html" and flag in skipped["reason"]
+    for flags in (["--dry-run"], [], ["--no-delete"], ["--delete-anyway", "--delta=never"]):
+        said = run("pull", site.dest, *flags, *site.place, codes=(5,)).stderr
+        assert "site/0.html" in said and "site/1.html" not in said and flag.split("=")[0] in said
     assert site.files() == held
     site.pull(flag)
-    assert site.files() == PAGES
+    assert site.files() == (held if "exclude" in flag else PAGES) | {"new": b"new"}
+
+
+def test_a_follower_without_a_record_keeps_a_file_that_differs(site):
+    site.push(PAGES | {"config": b"the template"})
+    write_tree(site.dest, {"config": b"the only copy"})
+    with site.follow() as follower:
+        follower.wait_until(follower.lines, "the first round")
+        assert [entry["path"] for entry in follower.lines()[0]["skipped"]] == ["config"]
+    assert site.files() == PAGES | {"config": b"the only copy"}
+
+
+def test_replace_overwrites_the_paths_of_the_keyspace_and_keeps_all_others(site):
+    site.push(PAGES | {"old": b"old"})
+    site.pull()
+    write_tree(site.dest, OWN | {"site/0.html": b"my edit", "new": b"mine"})
+    site.push(PAGES | {"new": b"theirs"})
+    assert counts(site.pull("--replace", "--dry-run")) == counts(site.pull("--replace")) == (0, 3, 0)
+    assert site.files() == PAGES | OWN | {"new": b"theirs", "old": b"old"}
+
+
+def test_a_copy_from_another_tool_is_updated_but_loses_no_file(site):
+    site.push(PAGES | {"gone": b"gone"})
+    write_tree(site.dest, PAGES | {"gone": b"gone"})
+    (site.dest / "site/0.html").chmod(0o600)
+    site.pull()
+    site.pull()
+    new = PAGES | {"site/1.html": b"changed"}
+    site.push(new)
+    assert counts(site.pull()) == counts(site.pull()) == (0, 1, 0)
+    assert site.files() == new | {"gone": b"gone"}
+    assert counts(site.pull("--delete")) == (1, 0, 0)
+
+
+@pytest.mark.parametrize("pushing", [[], ["--atomic"]], ids=["compared", "patch"])
+def test_a_stale_push_does_not_cost_a_colleague_the_file_that_she_has_pushed(site, pushing):
+    site.push(PAGES, *pushing)
+    site.pull()
+    report = {"reports/2026": random.Random(1).randbytes(500_000)}
+    run("push", write_tree(site.dest, report), *pushing, *site.place)
+    for flags in (["--dry-run"], []):
+        result = site.pull(*flags)
+        assert result["entries_changed"] == 0 and result["bytes_received"] < 250_000
+    site.push(PAGES, *pushing)
+    assert counts(site.pull()) == (0, 1, 0)
+    assert site.files() == PAGES | report
+
+
+def test_a_file_that_cannot_be_read_counts_as_edited(site, server):
+    site.push(PAGES | {"old": b"old"})
+    site.pull()
+    edits = {"site/0.html": b"my edit", "old": b"my other edit"}
+    for name in edits:
+        (write_tree(site.dest, edits) / name).chmod(0o200)
+    site.push(PAGES | {"site/0.html": b"new"})
+    result = json.loads(run_unprivileged("pull", site.dest, "--json", server=server, code=2).stdout)
+    assert counts(result) == (0, 1, 1) and "cannot be read" in result["skipped"][0]["reason"]
+    for name in edits:
+        (site.dest / name).chmod(0o644)
+    assert site.files() == PAGES | edits
+
+
+@pytest.mark.parametrize("flags", [[], ["--replace"], ["--follow"]], ids=str)
+def test_a_pull_opens_no_other_file(site, tmp_path, flags):
+    site.push(PAGES)
+    site.pull()
+    write_tree(site.dest, OWN | {"app.log": b"a line\n"})
+    new = PAGES | {"site/0.html": b"new"}
+    site.push(new)
+    # The tracer is a grandchild, so that the end of the block kills the pull itself.
+    trace = ["strace", "-Df", "--seccomp-bpf", "-e", "trace=openat", "-o", str(tmp_path / "calls")]
+    with BackgroundCommand(tmp_path, "pull", site.dest, "--json", *flags, *site.place, prefix=trace) as pull:
+        wait_until(pull.lines, 90, "the first result")
+        if "--follow" in flags:
+            write_tree(site.dest, {"app.log": b"two\nlines\n"})
+            site.push(PAGES)
+            pull.wait_until(lambda: len(pull.lines()) > 1, "the next round")
+        assert counts(pull.lines()[-1]) == (0, 3, 0)
+    calls = (tmp_path / "calls").read_text()
+    assert '"0.html"' in calls and not any(name in calls for name in ("app.log", "photo.jpg", '".env"'))
+
+
+def test_a_follower_takes_over_an_equal_file_and_keeps_another(site):
+    site.push(PAGES)
+    site.pull()
+    write_tree(site.dest, {"same": b"same", "other": b"mine"})
+    with site.follow() as follower:
+        follower.wait_until(follower.lines, "the first round")
+        site.push(PAGES | {"same": b"same", "other": b"theirs"})
+        follower.wait_until(lambda: follower.lines()[-1]["skipped"], "the conflict")
+        assert [entry["path"] for entry in follower.lines()[-1]["skipped"]] == ["other"]
+        site.push(PAGES | {"same": b"changed"})
+        follower.wait_until(lambda: site.files()["same"] == b"changed", "the change")
+    assert site.files() == PAGES | {"same": b"changed", "other": b"mine"}
+
+
+def test_a_service_without_a_home_variable_finds_the_record(site, tmp_path, monkeypatch):
+    if subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
+        pytest.skip("needs a mount namespace")
+    (tmp_path / "home").mkdir()
+    (tmp_path / "passwd").write_text(f"service:x:{os.geteuid()}:0::{tmp_path}/home:/bin/false\n")
+    service = ["unshare", "--mount", "sh", "-c", f'mount --bind {tmp_path}/passwd /etc/passwd && exec "$@"', "-"]
+    site.push(PAGES | {"old": b"old"})
+    with monkeypatch.context() as shell:
+        shell.delenv("XDG_STATE_HOME")
+        shell.setenv("HOME", str(tmp_path / "home"))
+        site.pull()
+    site.push(PAGES | {"site/0.html": b"new"})
+    command = [*service, "env", "-u", "HOME", "-u", "XDG_STATE_HOME", BINARY, "pull", site.dest, *site.place]
+    subprocess.run(command, check=True, timeout=90)
+    assert site.files() == PAGES | {"site/0.html": b"new"}
 
 
 def test_an_edit_stays_through_later_versions_until_it_is_moved_away(site):
@@ -152,15 +265,6 @@ def test_files_in_the_way_and_edits_stay(site):
     assert site.files() == new
 
 
-def test_an_unrelated_directory_loses_no_file_to_one_of_the_same_name(site):
-    site.push(PAGES | {"README": b"of the site"})
-    own = OWN | {"README": b"mine"}
-    write_tree(site.dest, own)
-    for _ in range(2):
-        assert [entry["path"] for entry in site.pull(code=2)["skipped"]] == ["README"]
-        assert site.files() == PAGES | own
-
-
 def test_kept_files_do_not_weaken_the_guard(site):
     site.push(PAGES)
     site.pull()
@@ -186,8 +290,9 @@ def test_each_part_gets_its_own_record(site):
     parts = {"a/page": b"a", "a/same": b"1", "b/page": b"b", "b/same": b"2"}
     site.push(parts)
     write_tree(site.dest, parts | {"a/page": b"outdated", "b/page": b"outdated"})
-    site.pull("--path=a", "--no-delete")
-    site.pull("--path=b", "--no-delete")
+    site.pull("--path=a", "--replace")
+    run("pull", site.dest, "--path=b", *site.place, codes=(5,))
+    site.pull("--path=b", "--replace")
     assert site.files() == parts
 
 

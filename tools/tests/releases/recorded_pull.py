@@ -46,7 +46,7 @@ def record_of_a_pull(work):
     pull = ("pull", work / "dest", "--keyspace=pages")
     with own_state(work), Server(work / "data") as server:
         # The name of a record depends on the directory's inode, so a pull has to show it.
-        run(*pull, "--no-delete", server=server)
+        run(*pull, "--replace", server=server)
         shutil.copy(work / "record", record_file(work))
         edit = {"edited": b"my edit"}
         write_tree(work / "dest", edit)

@@ -28,6 +28,7 @@ def name(server):
     [
         ("push x --delete --no-delete", "contradict"),
         ("pull x --delete --no-delete", "contradict"),
+        ("pull x --delete --replace", "--replace and --delete contradict"),
         ("pull x --atomic", "streamdiff deploy NAME DEST"),
         ("push x --tag stable --move", "streamdiff publish SOURCE NAME"),
         ("push x site more", "streamdiff push SOURCE NAME"),

@@ -25,7 +25,7 @@ final class NewDestination: Sendable {
 
   /// - Returns: `nil` if the destination exists, or gets its mode otherwise.
   init?(_ dest: TransferLocation, _ kind: KeyspaceKind, _ rules: PullRules) {
-    let isPlain: Bool = rules.records != nil && !rules.isArchive && !rules.isDryRun
+    let isPlain: Bool = rules.records != nil && rules.singleFile == nil && !rules.isArchive && !rules.isDryRun
     let isNew: Bool = !dest.exists || rules.claim?.hasCreatedDestination == true
     guard kind == .directory, isPlain, !dest.isStream, isNew || Self.isUndecided(dest.name) else {
       return nil

@@ -4,21 +4,21 @@ import StreamDiffCore
 ///
 /// A layer over the scanned destination hides those files. The result of the patches then differs from the destination by
 /// the same operations that a comparison would find, including their deletion.
-///
-/// The scan still reads the hidden files, so a user should exclude large ones that keep changing.
 struct PatchBase: Sendable {
   /// The patches have a path that they do not suit. That is no fault, and the pull continues without them.
   struct UnsuitablePath: Error {}
 
-  let content: LayeredSource
+  private(set) var content: LayeredSource
   private let kind: KeyspaceKind
   private let exclusions: Exclusions
-  private var hiddenFiles: Set<[UInt8]> = []
+  private let before: ComparedContent
+  private var hiddenFiles: Set<[UInt8]>
 
   /// The entire destination.
   init(_ sink: LocalSink, without exclusions: Exclusions) {
     content = LayeredSource(sink.scanned)
-    (kind, self.exclusions) = (sink.kind, exclusions)
+    (kind, self.exclusions, before) = (sink.kind, exclusions, sink.before)
+    hiddenFiles = before.keptFiles?.unopened ?? []
   }
 
   /// The part of a directory that its last pull has left there. Blocks.
@@ -27,7 +27,8 @@ struct PatchBase: Sendable {
     guard case .directory(let directory) = sink, let (added, former) = directory.departures() else {
       return nil
     }
-    let scanned = LayeredSource(sink.scanned)
+    self.init(sink, without: exclusions)
+    let scanned = content
     var writer = ChangeLayerWriter(over: scanned.layer, in: directory.spool)
     var hash = SHA256()
     for entry in added {
@@ -41,8 +42,7 @@ struct PatchBase: Sendable {
         DigestRecord(key: DirectoryKey.record(entry.path), value: value, using: &hash), value: value)
     }
     content = try scanned.adding(&writer)
-    (kind, self.exclusions) = (.directory, exclusions)
-    hiddenFiles = Set(added.lazy.filter { $0.kind == .file }.map(\.path))
+    hiddenFiles.formUnion(added.lazy.filter { $0.kind == .file }.map(\.path))
   }
 
   /// Checks a key that a patch changes. The pull must not write an excluded path, and need not fetch a file that it may
@@ -51,10 +51,18 @@ struct PatchBase: Sendable {
   /// - Returns: whether to make the change.
   /// - Throws: `UnsuitablePath`.
   func admits(_ key: [UInt8], isPartial: Bool) throws -> Bool {
-    guard !exclusions.isEmpty || !hiddenFiles.isEmpty else { return true }
+    let maySplitDatabase = isPartial && before.keptFiles != nil
+    guard !exclusions.isEmpty || !hiddenFiles.isEmpty || maySplitDatabase else { return true }
     let path = kind == .directory ? Array(DirectoryKey.path(of: key)) : key
     let isExcluded = exclusions.contains(path)
     if hiddenFiles.contains(path) || isExcluded && !isPartial { throw UnsuitablePath() }
+    // A database and its logs must change in one round.
+    if maySplitDatabase, !isExcluded, DirectoryKey.isRecord(key),
+      FileNaming.database(ofJournal: path) != nil
+        || SQLiteLog.suffixes.contains(where: { before.entry(path + $0.utf8) != nil })
+    {
+      throw UnsuitablePath()
+    }
     return !isExcluded
   }
 }

@@ -8,6 +8,9 @@ public struct PullOptions: Sendable {
   /// Makes a directory equal to the keyspace, as `--delete` does: the pull also deletes and replaces files that no pull wrote,
   /// or that were edited.
   public var deletesOtherFiles: Bool = false
+  /// Replaces those files where the keyspace has their paths, but deletes none of them. `--replace` sets this, with `.none` for
+  /// `deletions`.
+  public var replacesOtherFiles: Bool = false
   /// Pulls from a source that was restored to an older state, or that holds the remains of an unfinished push.
   public var acceptsLoss: Bool = false
   /// Where pulls record what they have written into each destination. With `nil`, only the rounds of one `follow` know that.

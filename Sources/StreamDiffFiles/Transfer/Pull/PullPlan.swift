@@ -31,6 +31,8 @@ struct PullPlan: Differences {
   private var keptCounts: (files: Int, records: Int) = (0, 0)
   /// What `measure` has found that the pull cannot write.
   private(set) var skipped: SkippedEntries = SkippedEntries()
+  /// The files of the keyspace that DEST has too, and that its scan has left closed.
+  private var unopened: [[UInt8]] = []
   /// Number of changes that add an entry to DEST.
   private var added = 0
   /// Whether the keyspace has a file or link that DEST lacks. Not known with `Detail.local`.
@@ -63,9 +65,10 @@ struct PullPlan: Differences {
     without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: any PullClient,
     _ handshake: Handshake
   ) async throws -> PullPlan {
+    let least: Detail = before.hasUnopenedFiles ? .renames : .local
     let plan = try await compare(
-      before, kind, keyspace, exclusions, isComplete ? .digests : .local, client, handshake)
-    guard !isComplete, plan.needsRenames(isGuarded: isGuarded) else { return plan }
+      before, kind, keyspace, exclusions, isComplete ? .digests : least, client, handshake)
+    guard plan.detail == .local, plan.needsRenames(isGuarded: isGuarded) else { return plan }
     return try await compare(before, kind, keyspace, exclusions, .renames, client, handshake)
   }
 
@@ -185,6 +188,7 @@ struct PullPlan: Differences {
         round.delete(operation.key, isFile: isCounted)
       }
       if isCounted, operation.change == .delete { bringsFiles = true }
+      if before.keptFiles?.unopened.contains(path) == true { unopened.append(path) }
       guard isCounted, detail != .renames || operation.change != .delete else { continue }
       changes.append(Change(path: path, isDeletion: isExtra))
       if operation.change == .delete { added += 1 }
@@ -202,17 +206,32 @@ struct PullPlan: Differences {
     before.keptFiles?.summary(keeping: Array(kept)) { _ in true } ?? KeptSummary()
   }
 
-  /// Whether DEST may be the wrong directory: no record covers it, the keyspace lacks most of its files, and has none of
-  /// the others with the same content.
-  var findsUnrelatedDirectory: Bool {
-    let files = before.countedEntries
-    return before.keptFiles?.isRecorded == false && 2 * keptCounts.files > files
-      && keptCounts.files + changes.count - added == files
+  /// - Throws: if the pull must scan DEST again, to read more of it.
+  func checkScan() throws { try before.keptFiles?.open(unopened) }
+
+  /// Why a pull into a directory without a record must not begin.
+  func refusalOfForeignFiles(in keyspace: KeyspaceName, from client: any PullClient) async throws
+    -> ClientFailure?
+  {
+    guard let files = before.keptFiles, files.needsConsent else { return nil }
+    var paths: [[UInt8]] = []
+    let candidates = changes.filter { !$0.isDeletion && files.isForeign($0.path) }.map(\.path)
+    try await client.forEachRecord(of: candidates, in: keyspace) { path, record in
+      if before.record(of: path)?.content != record.content { paths.append(path) }
+    }
+    guard !paths.isEmpty else { return nil }
+    let heading =
+      "nothing was changed, because these files differ from the keyspace's, and no record says that a pull wrote them. "
+      + "--replace overwrites them, --exclude keeps them, and --delete also removes all files that the keyspace lacks:"
+    let lines = PathListing.lines(for: paths.sorted { KeyOrder.precedes($0, $1) })
+    return ClientFailure(.refused, ([heading] + lines).joined(separator: "\n  "))
   }
 
   /// Why a pull would skip an entry of the keyspace.
-  private func obstacle(to record: DirectoryRecord, at path: [UInt8], _ files: KeptFiles?) -> String? {
-    if let reason = files?.obstacle(to: record, at: path, holding: before.entry(path)) { return reason }
+  private func obstacle(to record: DirectoryRecord, at path: [UInt8]) -> String? {
+    if let reason = before.keptFiles?.obstacle(to: record, at: path, holding: before.entry(path)) {
+      return reason
+    }
     guard !kept.isEmpty else { return nil }
     if kept.contains(path + [UInt8(ascii: "/")]) { return WritableTree.Obstacle.directory.reason }
     let isBelowFile = path.indices.contains {
@@ -236,13 +255,11 @@ struct PullPlan: Differences {
     var bytes = changes.reduce(before.bytes) { $0 - (before.record(of: $1.path)?.size ?? 0) }
     var unchanged: Set<[UInt8]> = []
     var links = OutsideLinks(without: exclusions)
-    var keptFiles = before.keptFiles
-    if rules.isGuarded, findsUnrelatedDirectory { keptFiles?.protectForeignFiles() }
     var obstacles: [[UInt8]: String] = [:]
     let plan = self
     try await client.forEachRecord(of: changes.filter { !$0.isDeletion }.map(\.path), in: keyspace) {
       path, record in
-      if let reason = plan.obstacle(to: record, at: path, keptFiles) {
+      if let reason = plan.obstacle(to: record, at: path) {
         obstacles[path] = reason
         bytes &+= before.record(of: path)?.size ?? 0
         return
@@ -258,6 +275,10 @@ struct PullPlan: Differences {
       guard let reason = obstacles[change.path] else { continue }
       skipped.add(change.path, reason)
       if before.entry(change.path) == nil { added -= 1 }
+    }
+    let isShared = { [kept] (path: [UInt8]) in before.entry(path) != nil && !kept.contains(path) }
+    for unit in before.keptFiles?.databasesWithStrayLogs(keeping: kept, in: isShared) ?? [] {
+      if let reason = before.keptFiles?.reasonToKeep(unit) { skipped.add(unit.path, reason) }
     }
     changes.removeAll { unchanged.contains($0.path) || obstacles[$0.path] != nil }
     return bytes

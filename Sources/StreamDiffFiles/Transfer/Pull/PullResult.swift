@@ -21,7 +21,7 @@ public struct PullResult: Sendable {
   /// Number of files and links that stay in a directory although the keyspace lacks them.
   public internal(set) var kept: Int = 0
   /// Those of them that an earlier pull may have written, because no record of the directory exists. `deletesOtherFiles`
-  /// deletes them. Later pulls keep them without listing them.
+  /// deletes them. After a pull that deletes nothing (`.none`), later ones keep them without listing them.
   public internal(set) var unknownFiles: [[UInt8]] = []
   public internal(set) var skipped: [SkippedEntry] = []
   public internal(set) var skippedCount = 0

@@ -63,7 +63,9 @@ final class PullSession: Sendable {
   private var action: PullRoute.Action { route.withLock(\.action) }
 
   /// An empty destination has nothing to guard, and a file of NDJSON has no renames.
-  private var needsPlan: Bool { sink.before.tree.count > 0 && (rules.isGuarded || sink.kind == .directory) }
+  private var needsPlan: Bool {
+    sink.before.hasUnopenedFiles || sink.before.tree.count > 0 && (rules.isGuarded || sink.kind == .directory)
+  }
 
   /// Fails before any write if the server refutes the assumption.
   func run() async throws -> Outcome {
@@ -248,13 +250,13 @@ final class PullSession: Sendable {
       }
     }
     guard let plan else { return }
-    await adopt(plan, from: .outline)
+    try await adopt(plan, from: .outline)
     if action == .judge(.outline) { try await judge() }
   }
 
   private func plan(from evidence: PullRoute.Evidence) async throws {
     if options.meter.stage.reading.activity != .comparing { options.meter.stage.begin(.comparing) }
-    if evidence == .layers { return await adopt(try await planFromLayers(), from: evidence) }
+    if evidence == .layers { return try await adopt(try await planFromLayers(), from: evidence) }
     try await assumption.confirm()
     let content =
       evidence == .currentTree ? try await deployed?.readCurrentTree(like: rules) ?? .nothing : sink.before
@@ -268,7 +270,7 @@ final class PullSession: Sendable {
       let kept = try await partial.keepingUnfinishedRenames(of: plan, in: content, options.keyspace, client)
       work.withLock { $0.decoded = kept }
     }
-    await adopt(plan, from: evidence)
+    try await adopt(plan, from: evidence)
   }
 
   private func planFromLayers() async throws -> PullPlan {
@@ -285,14 +287,20 @@ final class PullSession: Sendable {
     }
   }
 
-  private func adopt(_ plan: PullPlan, from evidence: PullRoute.Evidence) async {
+  private func adopt(_ plan: PullPlan, from evidence: PullRoute.Evidence) async throws {
+    if !gate.isOpen {
+      try plan.checkScan()
+      if let refusal = try await plan.refusalOfForeignFiles(in: options.keyspace, from: client) {
+        patches.discard()
+        throw refusal
+      }
+    }
     work.withLock { $0.plan = plan }
     if evidence != .currentTree, needsPlan {
       var changes = await FileThreads.run { plan.expectedChanges }
       // If no file is replaced before all are written, the patches still apply after a kill.
       if work.withLock(\.decoded)?.fitsBesideOldFiles == true { changes.expendable = [] }
       sink.directory?.expect(changes)
-      if rules.isGuarded, plan.findsUnrelatedDirectory { sink.directory?.protectForeignFiles() }
       if plan.onlyAddsFiles { progress.expectOnlyAdditions() }
     }
     step(.planned(plan.target, isEqual: plan.isEqual))

@@ -71,20 +71,21 @@ package struct PullTransfer {
     var prepared = rules
     try await prepared.prepare(options, for: keyspace, as: assumption, client)
     if kind == .directory { try await checkDirectory(&prepared, client) }
-    let rules = prepared
     if options.isDryRun, !dest.exists {
-      return try await preview(.nothing, kind, rules, client)
+      return try await preview(.nothing, kind, prepared, client)
     }
-    let created = NewDestination(dest, kind, rules)
+    let created = NewDestination(dest, kind, prepared)
     // Another pull may be writing to the directory, or this one is about to lock it.
     var isContended = false
     defer { if !isContended { created?.removeIfUndecided() } }
     if created != nil { destination.claim?.hasCreatedDestination = true }
     let tuning = SessionTuning(requested: options.requestedSettings)
     // The server reports rejected settings only after the seal.
-    let route = AsyncCondition(
-      PullRoute(takesPatches: !tuning.refusesDeltas, isSingleRound: tuning.requestedSettings.isEmpty))
+    let start = PullRoute(
+      takesPatches: !tuning.refusesDeltas, isSingleRound: tuning.requestedSettings.isEmpty)
+    let route = AsyncCondition(start)
     while true {
+      let rules = prepared
       created?.create()
       let sink: LocalSink
       do { sink = try await open(assuming: assumption, rules, client) } catch {
@@ -107,6 +108,9 @@ package struct PullTransfer {
           result.isArchive = rules.isArchive
           return result
         }
+      } catch  where rules.records?.memory.scope.needsAnotherScan() == true {
+        route.withLock { $0 = start }
+        prepared.attempts = PullAttempts()
       } catch {
         let hadPartialFiles = sink.directory?.freesSpaceOnClose == true
         guard hadPartialFiles || (error as? FileError)?.code == .noSpace else { throw error }
@@ -177,10 +181,9 @@ package struct PullTransfer {
     rules.dropsCutLine = true
     rules.follows = pull.follows
     guard let records = destination.records else { return rules }
-    if options.format != .file {
-      rules.records = records
-      rules.deletesOtherFiles = options.deletesOtherFiles && !rules.keepsOthers
-    }
+    rules.records = records
+    rules.deletesOtherFiles = options.deletesOtherFiles && !rules.keepsOthers
+    rules.replacesOtherFiles = options.replacesOtherFiles
     if !pull.follows || rules.keepsForeignFiles { rules.attempts = PullAttempts() }
     return rules
   }
@@ -215,7 +218,7 @@ package struct PullTransfer {
       isRecordable ? "" : " (it cannot save one\(place): set XDG_STATE_HOME to a writable directory)"
     let heading =
       "the pull has no record of \(dest.name)\(cause), so it cannot tell whose these files are. The keyspace lacks "
-      + "them, and they stay; --delete deletes them, and --no-delete keeps them without this list:"
+      + "them, and they stay; --delete deletes them, and one pull with --no-delete keeps them for good:"
     observer.warn(([heading] + PathListing.lines(for: files)).joined(separator: "\n  "))
   }
 
@@ -228,8 +231,9 @@ package struct PullTransfer {
         for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
         isGuarded: rules.isGuarded, from: client, pull.handshake)
     }
-    var refusal: ClientFailure?
-    if rules.isGuarded {
+    try plan.checkScan()
+    var refusal = try await plan.refusalOfForeignFiles(in: keyspace, from: client)
+    if rules.isGuarded, refusal == nil {
       do { _ = try await plan.judge(after: nil, replacing: destination.replaced) } catch let error
         as SyncLocalError
       {
@@ -280,14 +284,8 @@ package struct PullTransfer {
       along: route, into: sink, rules, replacing: destination.replaced, options: sync, assuming: assumption,
       from: client)
     do {
-      var logRefusal: ClientFailure?
-      if let logs = sink.directory?.stayingLogs, !logs.isEmpty {
-        try await assumption.confirm()
-        logRefusal = try await logs.refusal(ofPulling: keyspace, from: client)
-      }
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)
-        result.refusal = logRefusal ?? result.refusal
         if result.refusal == nil {
           result.refusal = try await sink.refusal { _ = try await download(session, assumption, meter) }
         }
@@ -295,13 +293,15 @@ package struct PullTransfer {
         warn(ofUnknown: result.unknownFiles, isRecordable: true)
         return result
       }
-      if let logRefusal { throw logRefusal }
       let oldFileMode = await sink.fileMode()
       let outcome = try await download(session, assumption, meter)
       try await sink.complete(dest, observer: observer)
+      try await sink.directory?.settleDatabases { try await client.hasEntry($0, in: keyspace) }
       let there = try await sink.summary
       await sink.directory?.remember(meter.peer, without: rules.exclusions)
-      do { try await sink.directory?.finishRecord() } catch {
+      do {
+        try await sink.directory?.finishRecord(isSettled: there.kept.unknown.isEmpty || pull.follows)
+      } catch {
         observer.warn("later pulls may keep files that this one wrote: \(ClientFailure(error).detail)")
       }
       warn(ofUnknown: there.kept.unknown, isRecordable: sink.directory?.savesRecord == true)

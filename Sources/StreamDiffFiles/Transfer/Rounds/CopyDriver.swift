@@ -10,17 +10,28 @@ final class CopyDriver: RoundDriver {
 
   private let job: PullJob
   private let channel: ChannelMemory?
-  private let origin: CopyOrigin?
+  private let records: PullRecordStore
+  /// `nil` unless a server's keyspace is pulled to a path.
+  private let recorded: (keyspace: KeyspaceName, path: String)?
   private let state: Mutex<CopyMachine>
   /// What a dry run has found, which goes on to list its changes.
   private let plannedRefusal: Mutex<ClientFailure?> = Mutex(nil)
 
   init(_ job: PullJob, _ channel: ChannelMemory?) async {
-    let origin = CopyOrigin(of: job)
-    let earlier = await FileThreads.run { origin?.read() }
+    let records = PullRecordStore(directory: job.options.stateDirectory, memory: job.unsavedRecord)
+    var earlier: CopyMachine.Origin?
+    if case .path(let path) = job.destination, let keyspace = job.source.followedKeyspace,
+      records.directory != nil
+    {
+      recorded = (keyspace, path)
+      let line = await FileThreads.run { records.origin(of: path) }
+      if let line, line.hasPrefix("\(keyspace) ") { earlier = StreamDiffClient.origin(ofPublisher: line) }
+    } else {
+      recorded = nil
+    }
     self.job = job
     self.channel = channel
-    self.origin = origin
+    self.records = records
     let place = PathText.display(job.destination.name)
     state = Mutex(CopyMachine(job.mode, acceptsLoss: job.options.acceptsLoss, place: place, origin: earlier))
   }
@@ -56,16 +67,23 @@ final class CopyDriver: RoundDriver {
       if let refusal = plannedRefusal.withLock({ $0 }) { pulled?.refusal = refusal }
     } else if pulled != nil {
       await channel?.save()
-      if let origin, let latest = machine.origin { await FileThreads.run { origin.write(latest) } }
+      await saveOrigin()
     }
     return RoundEnd(source: round, result: .success(pulled))
+  }
+
+  private func saveOrigin() async {
+    guard let (keyspace, path) = recorded, let (content, trail) = machine.origin, let root = content.root
+    else { return }
+    let line = "\(keyspace) \(trail.history) \(trail.index.rawValue) \(content.version) \(root)"
+    await FileThreads.run { [records] in records.save(origin: line, of: path) }
   }
 
   /// - Returns: `nil` while the tag is missing.
   private func copy(_ round: inout SourceRound) async throws -> PullResult? {
     try Task.checkCancellation()
     var query = machine.query
-    query.wantsPosition = origin != nil
+    query.wantsPosition = recorded != nil
     let position = try await round.resolve(query)
     try await round.startTransfer()
     update { [reader = round.reader] in $0.resolved(hasTarget: reader != nil, reader?.content) }
@@ -80,7 +98,6 @@ final class CopyDriver: RoundDriver {
       guard job.options.isDryRun else { throw refusal }
       plannedRefusal.withLock { $0 = refusal }
     } _: { reader, run in
-      let records = PullRecordStore(directory: job.options.stateDirectory, memory: job.unsavedRecord)
       let destination = PullDestination(inPlace: job.destination, run, records: records)
       return try await PullTransfer(of: reader.keyspace, into: destination, run, job.observer).run(
         reader.client)

@@ -63,6 +63,7 @@ struct KeptScan: Sendable {
     let walk = part.walk
     scan.unread = (walk.unread + unread).sorted { KeyOrder.precedes($0.path, $1.path) }
     scan.skipped = scan.skipped.filter { !part.covers($0) } + walk.skipped
+    scan.unopened = scan.unopened.filter { !part.covers($0) } + walk.unopened
     scan.partialFiles = scan.partialFiles.filter { !part.covers($0) } + walk.partialFiles
     scan.setIDFiles = scan.setIDFiles.filter { !part.covers($0) } + walk.setIDFiles
     scan.capabilityFiles = scan.capabilityFiles.filter { !part.covers($0) } + walk.capabilityFiles

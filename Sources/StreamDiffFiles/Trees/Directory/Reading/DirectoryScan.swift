@@ -18,6 +18,8 @@ package struct ScanOptions: Sendable {
   var isSource = false
   /// Set for the destination of a pull.
   var borrowedModes: BorrowedModes?
+  /// Set if the scan reads only some files.
+  var scope: ReadScope?
   /// Watches each directory before it is listed.
   var watcher: DirectoryWatcher?
   /// Receives the entries that a walk has found, before any is read. An update of a watched tree finds only those that may
@@ -47,6 +49,8 @@ package struct DirectoryScan {
   /// The links that a watched scan has followed.
   var links: LinkStamps
   let cache: ScanCacheFile?
+  /// The files outside `ScanOptions.scope`, which are left out.
+  var unopened: [[UInt8]] = []
 
   /// - Parameter known: stands in for a missing cache file.
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
@@ -102,7 +106,7 @@ package struct DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
       setIDFiles: walk.setIDFiles, capabilityFiles: walk.capabilityFiles,
-      excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache)
+      excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache, unopened: walk.unopened)
   }
 }
 
@@ -116,6 +120,7 @@ package struct DirectoryWalk {
   package private(set) var setIDFiles: [[UInt8]] = []
   private(set) var capabilityFiles: [[UInt8]] = []
   package private(set) var excluded: [[UInt8]] = []
+  private(set) var unopened: [[UInt8]] = []
   private(set) var links = LinkStamps()
   private var loops = LoopGuard()
   private var probe = CapabilityProbe()
@@ -258,6 +263,9 @@ package struct DirectoryWalk {
     }
     var path = name
     switch status.st_mode & S_IFMT {
+    case S_IFREG where options.scope?.includes(path) == false:
+      unopened.append(path)
+      return nil
     case S_IFREG:
       if !options.isArchive, status.st_mode & mode_t(DirectoryRecord.setIDBits) != 0 {
         setIDFiles.append(path)

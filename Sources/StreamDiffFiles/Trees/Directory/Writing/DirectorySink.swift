@@ -17,7 +17,6 @@ public final class DirectorySink: SyncSink {
   /// `close`.
   private let useless: Mutex<[[UInt8]]>
 
-  let stayingLogs: [StayingLog]
   /// Whether later pulls can learn what this one writes.
   let savesRecord: Bool
   let hasInheritedPartialFiles: Bool
@@ -63,14 +62,15 @@ public final class DirectorySink: SyncSink {
     next = rules.cache.next
     attempts = rules.attempts
     unread = scan.unread
-    let tree = RootedDirectory(root: lock.root, at: location)
-    let record = rules.records?.open(for: location.path, lock.root, rules)
+    let openTree = { @Sendable [root = lock.root] in RootedDirectory(root: root, at: location) }
+    let record = rules.records?.open(for: location, lock.root, rules)
     savesRecord = record?.isSaved == true
-    let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, record, seed: seed)
+    let keptFiles = KeptFiles(scan, rules, record, openTree: openTree)
+    let writer = DirectoryWriter(
+      openTree(), scan, rules, partialFiles, suspects, record, keptFiles, seed: seed)
     var before = ComparedContent(scan.content, files: scan.content.files)
-    if rules.records != nil || rules.keepsOthers { before.keptFiles = writer.keptFiles }
+    if rules.records != nil || rules.keepsOthers { before.keptFiles = keptFiles }
     self.before = before
-    stayingLogs = StayingLog.find(in: tree, scan, writer.keptFiles, rules)
     assembled = writer.staged.originals.assembled
     spareNames = writer.staged.originals.spareNames
     self.writer = Mutex(writer)
@@ -86,6 +86,7 @@ public final class DirectorySink: SyncSink {
     _ path: String, rules: PullRules = PullRules(), meter: ScanMeter = ScanMeter(),
     random: UInt64 = .random(in: 0 ... .max)
   ) async throws -> DirectorySink {
+    let scope = rules.keepsForeignFiles && rules.singleFile == nil ? rules.records?.memory.scope : nil
     let (location, borrowed, lock) = try await FileThreads.run { () throws in
       let named =
         try rules.singleFile.map { try TreeLocation(file: path, named: $0) } ?? TreeLocation(directory: path)
@@ -94,11 +95,15 @@ public final class DirectorySink: SyncSink {
       let access = R_OK | X_OK | (rules.isArchive ? W_OK : 0)
       let borrowed =
         rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: access)
-      return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun, under: rules.claim))
+      let lock = try DestinationLock(location, isDryRun: rules.isDryRun, under: rules.claim)
+      scope?.load {
+        rules.records?.open(for: location, lock.root, rules)?.read().paths(in: rules.exclusions.selection)
+      }
+      return (location, borrowed, lock)
     }
     let options = ScanOptions(
       exclusions: rules.scanExclusions, isArchive: rules.isArchive, cache: rules.cache,
-      borrowedModes: borrowed)
+      borrowedModes: borrowed, scope: scope)
     let found = try await DirectoryScan.run(location, options, meter: meter)
     return try await FileThreads.run { () throws(FileError) in
       let tree = RootedDirectory(root: lock.root, at: location)
@@ -167,9 +172,6 @@ public final class DirectorySink: SyncSink {
     }
   }
 
-  /// Keeps the sink from replacing any file that it does not know to be a pull's.
-  func protectForeignFiles() { writer.withLock { $0?.keptFiles.protectForeignFiles() } }
-
   /// Lets the sink make the removals that the guard has passed, in any round.
   func admit(_ clearance: Clearance) { writer.withLock { $0?.removalGuard.clearance = clearance } }
 
@@ -198,7 +200,11 @@ public final class DirectorySink: SyncSink {
         writer?.staged.partialFiles.placed.removeAll()
         writer?.keepsPartialFiles = keepingPartialFiles
         writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
-        if let writer { self.attempts?.end(with: writer) }
+        if let writer {
+          self.attempts?.end(with: writer)
+          writer.rules.records?.memory.scope.update(
+            adding: writer.changedFiles, removing: writer.deletedFiles)
+        }
         writer = nil
       }
       if !self.suspects.all.isEmpty { self.next?.save() }
@@ -285,16 +291,32 @@ public final class DirectorySink: SyncSink {
     cache.save(content.applying(untouched).stamping(written))
   }
 
+  /// Lists the databases that differ from the keyspace's only in their logs, after the last session.
+  /// - Parameter isInKeyspace: also knows the excluded paths.
+  func settleDatabases(_ isInKeyspace: ([UInt8]) async throws -> Bool) async throws {
+    let excluded = try await FileThreads.run { () throws in
+      try self.withWriter { writer in
+        try writer.settleStrayLogs()
+        return writer.excludedLogs
+      }
+    }
+    for log in excluded where try await isInKeyspace(log) {
+      try withWriter {
+        $0.skipped.add(log, "it is excluded, but its SQLite database is incomplete without it")
+      }
+    }
+  }
+
   /// Records what the pull has written, after its last session.
+  /// - Parameter isSettled: see `KeptFiles.finish`.
   /// - Throws: why the record lacks some of that.
-  func finishRecord() async throws {
+  func finishRecord(isSettled: Bool) async throws {
     try await FileThreads.run { () throws in
       try self.writer.withLock { writer in
         guard let writer, let record = writer.staged.record.take() else { return }
-        let shared = writer.reported.content
-        let changes = writer.keptFiles.changes(
-          at: record.touched, shared: shared, kept: writer.kept, skipped: writer.skipped)
-        record.finish(with: changes, root: shared.tree.root)
+        writer.keptFiles.finish(
+          record, shared: writer.reported.content, kept: writer.kept, skipped: writer.skipped,
+          isSettled: isSettled)
         if let failure = record.failure { throw failure }
       }
     }
@@ -340,12 +362,13 @@ public final class DirectorySink: SyncSink {
         var skipped = writer.skipped
         func isExtra(_ path: [UInt8]) -> Bool {
           writer.reported[path] == nil && !writer.skipped.contains(path)
+            && !writer.deletedFiles.contains(path)
         }
         for entry in self.unread
         where !writer.changedFiles.contains(entry.path)
           && content.entry(entry.path + [UInt8(ascii: "/")]) == nil
         {
-          if writer.keptFiles.isForeign(entry.path), isExtra(entry.path) { continue }
+          if writer.rules.keepsForeignFiles, isExtra(entry.path) { continue }
           skipped.add(entry.path, entry.error.code == .changed ? KeptFiles.busyReason : entry.error.detail)
         }
         skipped.add(writer.metadata.unrestored)

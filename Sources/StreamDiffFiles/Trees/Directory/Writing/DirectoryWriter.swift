@@ -15,12 +15,12 @@ final class DirectoryWriter {
   let disk: WritableTree
   let metadata: MetadataWriter
   let rules: PullRules
-  var keptFiles: KeptFiles
+  let keptFiles: KeptFiles
   /// The content that the peer compares with its own.
   private(set) var reported: PendingContent
   /// Entries that stay although the peer lacks them, or has others: they are not in `reported`. Neither has unread ones.
-  private(set) var kept: [[UInt8]: DirectoryEntry] = [:]
-  private(set) var skipped = SkippedEntries()
+  var kept: [[UInt8]: DirectoryEntry] = [:]
+  var skipped = SkippedEntries()
   /// Records that the peer sent for skipped paths.
   private var skippedContent = OrphanedPieces()
   /// Directories, and what they hold, whose name is taken by an entry that this round removes: they come in the next
@@ -50,12 +50,12 @@ final class DirectoryWriter {
   /// Files and links written or removed; directories are not counted.
   var changedFiles: Set<[UInt8]> = []
   /// Files and links removed; they are in `changedFiles` too.
-  private(set) var deletedFiles: Set<[UInt8]> = []
+  var deletedFiles: Set<[UInt8]> = []
 
   /// - Parameter seed: makes temporary names of two runs differ.
   init(
     _ tree: RootedDirectory, _ scan: DirectoryScan, _ rules: PullRules, _ partialFiles: [PartialFile],
-    _ suspects: SuspectFiles, _ record: PullRecord?, seed: UInt64
+    _ suspects: SuspectFiles, _ record: PullRecord?, _ keptFiles: KeptFiles, seed: UInt64
   ) {
     self.tree = tree
     self.rules = rules
@@ -65,7 +65,7 @@ final class DirectoryWriter {
       syncsOnlyData: rules.cache.isOfDeployment)
     disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0, undoesEdits: rules.follows) }
     disk.didChangeNames = rules.cache.next?.noteNameChange
-    keptFiles = KeptFiles(scan, rules, record)
+    self.keptFiles = keptFiles
     let content = scan.content
     removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded, tally: rules.deletionTally)
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
@@ -75,7 +75,7 @@ final class DirectoryWriter {
     staged = StagedChanges(disk, self.partialFiles, originals)
     staged.onChange = rules.onChange
     staged.record = record
-    staged.checksLogs = !rules.cache.isOfDeployment
+    staged.keepsDatabasesWhole = !rules.cache.isOfDeployment
     reported = PendingContent(content)
   }
 
@@ -400,11 +400,11 @@ final class DirectoryWriter {
     partialFiles.removeAll()
     partialFiles.placed.removeAll()
     try removalGuard.check(staged, changed: changedFiles, deleted: deletedFiles, kept: kept, in: reported)
-    var commit = RoundCommit(staged, postponed: postponed, leadingTo: reported)
+    var commit = makeCommit()
     try commit.run()
     tree.forget()
     postponed.removeAll()
-    deletedFiles.formUnion(commit.deleted)
+    note(deleted: commit.deleted)
     try handleSetbacks()
     for entry in commit.moved { try list(entry.path) { try metadata.finish(moved: entry) } }
     try reported.settle()

@@ -15,7 +15,7 @@ struct EditGuard {
   let undoesEdits: Bool
   private let tree: RootedDirectory
   private let scanned: DirectoryContent
-  /// Entries that the scan could not read. Nothing tells whether they have changed.
+  /// Entries that the scan has not read. Nothing tells whether they have changed.
   private let unread: Set<[UInt8]>
   private let editedBeforeScan: Set<[UInt8]>
 
@@ -23,7 +23,7 @@ struct EditGuard {
     self.undoesEdits = undoesEdits
     self.tree = tree
     scanned = scan.content
-    unread = Set(scan.unread.map(\.path))
+    unread = Set(scan.unread.map(\.path) + scan.unopened)
     editedBeforeScan = attempts.begin(with: scan.content)
   }
 

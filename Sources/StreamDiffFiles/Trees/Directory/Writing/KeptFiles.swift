@@ -2,60 +2,67 @@ import StreamDiffCore
 
 /// Decides which entries of a directory a pull neither deletes nor replaces.
 ///
-/// By default, a pull deletes and replaces only what its record lists with the present content, because any other file may be
-/// the only copy. Two kinds of pull replace more. A follower, which nobody watches, undoes edits of the keyspace's files. And
-/// while no record exists, both a follower and `--no-delete` take the directory for an older copy.
+/// Any file may be the only copy, unless the pull's record lists it with its present content. So by default:
 ///
-/// Even those replace nothing if the keyspace lacks over half of the files and has none of the others with the same
-/// content, because that suggests a mistaken destination.
+///     the file                                     if the keyspace lacks it    if the keyspace has other content
+///     a pull has written it                        is deleted                  is replaced
+///     a pull has found it equal to the keyspace's  stays                       is replaced
+///     was edited since, or cannot be read          stays                       stays, except under a follower
+///     the record lacks it                          stays                       stays
+///
+/// The files of a `DatabaseUnit` stay if one of them does, and no follower undoes their edits.
 struct KeptFiles: Sendable {
   typealias Origin = RecordedFiles.Origin
 
   static let busyReason: String = "another process keeps writing to it; --exclude leaves it out"
   static let fileInTheWay: String = "a file that stays has this name"
-  private static let foreignReason: String =
-    "a file that no pull wrote has this name; move it away, or let --delete remove all such files"
-  private static let editedReason: String =
-    "it was edited since the last pull; move it away, or let --delete undo all edits and remove all files that no pull wrote"
-  private static let unrecordedReason: String =
-    "it has other content, and no record says that a pull wrote it; move it away, or let --no-delete replace all such files. "
-    + "--delete also removes those that the keyspace lacks"
+  private static let remedy: String = "move it away, or let --replace overwrite all such files"
 
   /// Whether the record lists all that earlier pulls have written.
   let isRecorded: Bool
-  /// Whether a file that the record does not list stays although the keyspace has another of its name.
-  private var protectsForeignFiles: Bool
+  /// The files that the scan has left closed. See `ReadScope`.
+  let unopened: Set<[UInt8]>
 
   private let rules: PullRules
   private let scanned: DirectoryContent
   private let excluded: ExcludedPaths
-  /// Entries that the scan could not read. The pull never finds them among the extra ones.
+  private let openTree: @Sendable () -> RootedDirectory
+  /// Entries that the scan has not read, including `unopened`. The pull never finds them among the extra ones.
   private let unread: Set<[UInt8]>
   /// Those of them that another process kept writing. It would lose its writes if they were replaced.
   private let busy: Set<[UInt8]>
-  /// `nil` if all entries count as pulled.
+  /// `nil` if all scanned entries count as pulled.
   private let recorded: RecordedFiles?
-  /// The scanned entries whose origin is not `.pulled`, in key order.
+  /// The scanned entries that are neither `.pulled` nor `.adopted`, in key order.
   private var irregular: [(entry: DirectoryEntry, origin: Origin)] = []
+  private var hasAdopted: Bool = false
   /// The directories above something that is not a pull's own.
   private var occupied: Set<[UInt8]> = []
 
   /// Blocks.
-  init(_ scan: DirectoryScan, _ rules: PullRules, _ record: PullRecord?) {
+  init(
+    _ scan: DirectoryScan, _ rules: PullRules, _ record: PullRecord?,
+    openTree: @escaping @Sendable () -> RootedDirectory
+  ) {
     self.rules = rules
+    self.openTree = openTree
     scanned = scan.content
     excluded = scan.excluded
-    unread = Set(scan.unread.map(\.path))
+    unopened = Set(scan.unopened)
+    unread = unopened.union(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
-    let isIntact = record?.root == scanned.tree.root && unread.isEmpty && scanned.files > 0
+    let isIntact = record?.root == scanned.tree.root && scan.unread.isEmpty && scanned.files > 0
     recorded = rules.records == nil || isIntact ? nil : record?.read() ?? RecordedFiles(decoding: [])
     isRecorded = recorded?.covers(rules.exclusions.selection) ?? true
-    protectsForeignFiles = isRecorded && rules.keepsForeignFiles
     for path in scan.skipped + unread { occupyDirectories(above: path) }
     guard let recorded else { return }
     for entry in scanned.entries {
       let origin = recorded.origin(of: entry)
-      if origin != .pulled { irregular.append((entry, origin)) }
+      if origin == .adopted {
+        hasAdopted = true
+      } else if origin != .pulled {
+        irregular.append((entry, origin))
+      }
       if !origin.isPullsOwn { occupyDirectories(above: entry.path) }
     }
   }
@@ -65,41 +72,47 @@ struct KeptFiles: Sendable {
     while occupied.insert(directory).inserted { directory = BytePath(directory).parent }
   }
 
-  // MARK: Deletions
-
-  /// Whether the scanned entry at `path` stays if the keyspace lacks it.
-  func keeps(_ path: [UInt8]) -> Bool { keeps(path, holding: nil) }
-
   /// - Parameter present: what the path holds, if the pull may have written it since the scan.
-  func keeps(_ path: [UInt8], holding present: DirectoryEntry?) -> Bool {
-    if path.isEmpty || rules.keepsOthers || excluded.hasPath(below: path) || rules.inputs.contains(path) {
-      return true
-    }
-    guard rules.keepsForeignFiles else { return false }
-    return occupied.contains(path) || !origin(of: path, holding: present).isPullsOwn
-  }
-
-  private func origin(of path: [UInt8], holding present: DirectoryEntry?) -> Origin {
-    guard let recorded, !irregular.isEmpty, let entry = scanned.entry(path),
+  private func origin(of path: [UInt8], holding present: DirectoryEntry? = nil) -> Origin {
+    if present == nil, unread.contains(path) { return recorded?.knows(path) == true ? .edited : .foreign }
+    guard let recorded, hasAdopted || !irregular.isEmpty, let entry = scanned.entry(path),
       present?.hasSameContent(as: entry) != false
     else { return .pulled }
     return recorded.origin(of: entry)
   }
 
   /// Whether the record does not list a path that the scan has found, readable or not.
-  func isForeign(_ path: [UInt8]) -> Bool {
-    guard rules.keepsForeignFiles, let recorded else { return false }
-    if unread.contains(path) { return !recorded.knows(path) }
-    return origin(of: path, holding: nil) == .foreign
-  }
+  func isForeign(_ path: [UInt8]) -> Bool { rules.keepsForeignFiles && origin(of: path) == .foreign }
 
   func isUnread(_ path: [UInt8]) -> Bool { unread.contains(path) }
 
-  /// The paths that stay if the keyspace lacks them, without those that the scan has left out.
-  var candidates: [[UInt8]] {
-    if rules.keepsOthers { return scanned.entries.map(\.path) + unread }
-    guard rules.keepsForeignFiles else { return Array(unread) }
-    return irregular.filter { !$0.origin.isPullsOwn }.map(\.entry.path) + unread
+  /// Has the next scan read these files, which the keyspace has too.
+  /// - Throws: unless there are none. The pull then begins again.
+  func open(_ wanted: [[UInt8]]) throws(ClientFailure) {
+    guard !wanted.isEmpty else { return }
+    rules.records?.memory.scope.widen(by: wanted)
+    rules.cache.watched?.distrust(Set(wanted))
+    throw ClientFailure(.refused, "the pull has not read \(printable(wanted[0]))")
+  }
+
+  // MARK: Deletions
+
+  /// Whether the scanned entry at `path` stays if the keyspace lacks it. Blocks.
+  func keeps(_ path: [UInt8], holding present: DirectoryEntry? = nil) -> Bool {
+    if keepsAlone(path, holding: present) { return true }
+    guard rules.keepsForeignFiles, let unit = database(including: path, size: scanned.entry(path)?.file?.size)
+    else {
+      return false
+    }
+    return reasonToKeep(unit) != nil || unit.files.contains { keepsAlone($0, holding: nil) }
+  }
+
+  private func keepsAlone(_ path: [UInt8], holding present: DirectoryEntry?) -> Bool {
+    if path.isEmpty || rules.keepsOthers || excluded.hasPath(below: path) || rules.inputs.contains(path) {
+      return true
+    }
+    guard rules.keepsForeignFiles else { return false }
+    return occupied.contains(path) || !origin(of: path, holding: present).isPullsOwn
   }
 
   /// The entries that the last pull did not find in the keyspace.
@@ -109,9 +122,9 @@ struct KeptFiles: Sendable {
   }
 
   /// - Parameter paths: those that the keyspace lacks, and that the scan has read.
-  /// - Parameter isExtra: whether the keyspace lacks a path that the scan could not read.
+  /// - Parameter isExtra: whether the keyspace lacks a path that the scan has not read.
   func summary(keeping paths: [[UInt8]], isExtra: ([UInt8]) -> Bool) -> KeptSummary {
-    let files = (paths + unread.filter { isForeign($0) && isExtra($0) }).filter {
+    let files = (paths + unread.filter { rules.keepsForeignFiles && isExtra($0) }).filter {
       !DirectoryKey.isDirectory($0)
     }
     guard !isRecorded, !rules.keepsOthers else { return KeptSummary(count: files.count) }
@@ -121,9 +134,10 @@ struct KeptFiles: Sendable {
 
   // MARK: Replacements
 
-  /// Takes all files that the record does not list for somebody else's, although it may be incomplete.
-  mutating func protectForeignFiles() { protectsForeignFiles = rules.keepsForeignFiles }
+  /// Whether the pull must change nothing if it meets a foreign file. The directory may then be the wrong one.
+  var needsConsent: Bool { !isRecorded && !rules.follows && rules.keepsEdits && rules.singleFile == nil }
 
+  /// Blocks.
   /// - Parameter present: what the path holds now.
   /// - Returns: why the keyspace's entry must not take the place of a file; `nil` if it may.
   func obstacle(
@@ -136,53 +150,97 @@ struct KeptFiles: Sendable {
       let keepsUnread = rules.keepsOthers || rules.keepsForeignFiles
       return busy.contains(file) || keepsUnread && unread.contains(file) ? Self.fileInTheWay : nil
     }
-    guard rules.keepsForeignFiles, !irregular.isEmpty || !unread.isEmpty else { return nil }
-    guard let present = present() else {
-      return unread.contains(path) && isForeign(path) ? reasonToKeep(.foreign) : nil
+    guard rules.records != nil, !scanned.entries.isEmpty || !unread.isEmpty else { return nil }
+    let present = present()
+    if present?.record.content == record.content { return nil }
+    if let unit = database(including: path, size: record.size) { return reasonToKeep(unit) }
+    // Who names a single file asks for its replacement.
+    guard rules.keepsEdits, rules.singleFile == nil else { return nil }
+    let isHidden =
+      present == nil && !unread.isEmpty && BytePath(path).parents.contains(where: unread.contains)
+    switch isHidden ? .edited : origin(of: path, holding: present) {
+    case .foreign: return "no pull wrote the file that has this name; \(Self.remedy)"
+    case .edited where !rules.follows:
+      return
+        "\(present == nil ? "it cannot be read, so it may have been" : "it was") edited since the last pull; \(Self.remedy)"
+    default: return nil
     }
-    return present.record.content == record.content ? nil : reasonToKeep(origin(of: path, holding: present))
   }
 
-  private func reasonToKeep(_ origin: Origin) -> String? {
-    switch origin {
-    case .foreign where protectsForeignFiles: Self.foreignReason
-    case .foreign where !rules.follows && !rules.keepsOthers: Self.unrecordedReason
-    case .edited where !rules.follows: Self.editedReason
-    default: nil
+  // MARK: Databases
+
+  private func database(including path: [UInt8], size: UInt64?) -> DatabaseUnit? {
+    DatabaseUnit.mayInclude(path, size: size) ? DatabaseUnit(including: path, in: openTree()) : nil
+  }
+
+  /// - Returns: `nil` if the pull may replace the whole unit, as far as the scan tells.
+  func reasonToKeep(_ unit: DatabaseUnit) -> String? {
+    if unit.isInUse {
+      return "another process has this SQLite database open; stop that process, and pull again"
+    }
+    if let file = unit.files.first(where: { rules.exclusions.contains($0) }) {
+      return
+        "\(printable(file)) belongs to the same SQLite database, and is excluded; move it away, or pull it too"
+    }
+    let isEdited =
+      rules.singleFile == nil
+      ? unit.files.contains { [.edited, .foreign].contains(origin(of: $0)) }
+      : !unit.logs.isEmpty || origin(of: unit.path) == .edited
+    guard isEdited, rules.keepsEdits else { return nil }
+    let logs = unit.logs.map { " and \(printable($0))" }.joined()
+    return
+      "the SQLite database \(printable(unit.path))\(logs) may have changes that no pull wrote; \(Self.remedy)"
+  }
+
+  /// The databases that the keyspace has, and beside which only the destination has a log with data. Blocks.
+  /// - Parameters:
+  ///   - kept: the scanned paths that stay although the keyspace lacks them.
+  ///   - isShared: whether the keyspace has a path.
+  func databasesWithStrayLogs(keeping kept: some Sequence<[UInt8]>, in isShared: ([UInt8]) -> Bool)
+    -> [DatabaseUnit]
+  {
+    guard !rules.cache.isOfDeployment else { return [] }
+    let databases =
+      rules.singleFile.map { [$0] } ?? (Array(kept) + unread + excluded.paths).compactMap(FileNaming.database)
+    return Set(databases).filter(isShared).compactMap { DatabaseUnit(including: $0, in: openTree()) }.filter {
+      !$0.logs.allSatisfy(isShared)
     }
   }
 
   // MARK: The record
 
-  /// What the record must learn at the end of a pull.
+  /// Ends the record of a pull.
   /// - Parameters:
-  ///   - touched: the paths that the pull has begun to write or to remove.
   ///   - shared: the entries that the directory now shares with the keyspace.
   ///   - kept: its other entries.
-  func changes(
-    at touched: [[UInt8]], shared: DirectoryContent, kept: [[UInt8]: DirectoryEntry], skipped: SkippedEntries
-  ) -> [RecordedFiles.Change] {
+  ///   - isSettled: whether the user has said what to do with the files that the record lacks, or need not.
+  func finish(
+    _ record: PullRecord, shared: DirectoryContent, kept: [[UInt8]: DirectoryEntry], skipped: SkippedEntries,
+    isSettled: Bool
+  ) {
     var changes: [RecordedFiles.Change] = []
-    for path in touched + irregular.map(\.entry.path) {
+    var hasAdopted = hasAdopted
+    for path in record.touched + irregular.map(\.entry.path) {
       if let entry = shared.entry(path) {
-        changes.append(.recording(entry))
+        let isWritten = origin(of: path, holding: entry).isPullsOwn
+        changes.append(.recording(entry, as: isWritten ? .pulled : .adopted))
+        if !isWritten { hasAdopted = true }
       } else if let entry = kept[path], origin(of: path, holding: entry).isPullsOwn {
-        changes.append(.recording(entry, isLeftover: !skipped.contains(path)))
+        changes.append(.recording(entry, as: skipped.contains(path) ? .pulled : .leftover))
       } else if !skipped.contains(path) {
         changes.append(.forgetting(path))
       }
     }
-    guard let recorded else { return changes }
-    // A skipped path may hold a file of an earlier pull that had no record.
-    if skipped.count == 0 || protectsForeignFiles {
-      changes += (rules.exclusions.selection?.paths ?? [[]]).map { .covering($0[...]) }
+    if let recorded {
+      if isSettled { changes += (rules.exclusions.selection?.paths ?? [[]]).map { .covering($0[...]) } }
+      // Hashes do not tell whether a path is gone or only left out of the scan.
+      if excluded.paths.isEmpty, unread.count == unopened.count, rules.exclusions.selection == nil {
+        let unknown = irregular.count { !recorded.knows($0.entry.path) }
+        let present = [scanned.entries, shared.entries].joined().lazy.map(\.path)
+        changes = recorded.forgettingAll(but: present, known: scanned.entries.count - unknown) + changes
+      }
+      changes = (changes + [.endOfPull]).filter { !recorded.includes($0) }
     }
-    // Hashes do not tell whether a path is gone or only left out of the scan.
-    if excluded.paths.isEmpty, unread.isEmpty, rules.exclusions.selection == nil {
-      let unknown = irregular.count { !recorded.knows($0.entry.path) }
-      let present = [scanned.entries, shared.entries].joined().lazy.map(\.path)
-      changes = recorded.forgettingAll(but: present, known: scanned.entries.count - unknown) + changes
-    }
-    return (changes + [.endOfPull]).filter { !recorded.includes($0) }
+    record.finish(with: changes, root: hasAdopted || !isSettled ? nil : shared.tree.root)
   }
 }

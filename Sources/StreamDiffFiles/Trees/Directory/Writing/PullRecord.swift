@@ -1,41 +1,52 @@
 import Glibc
 import StreamDiffCore
 
-/// The file in the user's state that lists what pulls have written into one directory. Calls block. Not thread-safe.
+/// The file in the user's state that lists what pulls have written into one destination. Calls block. Not thread-safe.
 ///
-///     format u8 | root | number of changes at the last rewrite u32 LE | length u16 LE | the directory's path |
+///     format u8 | root | number of changes at the last rewrite u32 LE | origin 320 | length u16 LE | the destination's path |
 ///       the changes of `RecordedFiles`
 ///
-/// Every entry of the content with that root is recorded, so a pull that finds this root reads no further. A pull appends
-/// its changes, and its cost therefore follows them. It never syncs the file: after a lost write, later pulls keep more.
+/// A pull has written every entry of the content with that root, so a pull that finds this root reads no further. The root is
+/// zero if no such content is known. The origin is padded with zeros, and format 1 lacks it.
+///
+/// A pull appends its changes, and its cost therefore follows them. It never syncs the file: after a lost write, later pulls
+/// keep more.
 final class PullRecord {
   typealias Change = RecordedFiles.Change
 
   struct Header {
-    private static let format: UInt8 = 1
-    static let rootOffset: UInt64 = 1
-    static let maximumBytes: Int = 39 + Int(PATH_MAX)
+    static let originBytes: Int = 320
+    static let maximumBytes: Int = 39 + originBytes + Int(PATH_MAX)
 
+    var hasOrigin: Bool = true
     var root: Digest?
     var rewrittenChanges: Int = 0
+    /// From which history the content has come, in the form of `PullClient.publisher`; empty if that is unknown.
+    var origin: [UInt8] = []
     var path: String
 
     init(path: String) { self.path = path }
 
     init?(decoding bytes: [UInt8]) {
       var reader = LittleEndianReader(bytes)
-      guard reader.u8() == Self.format, let root = reader.digest(), let count = reader.u32(),
-        let length = reader.u16(), let name = reader.take(Int(length))
+      guard let format = reader.u8(), 1...2 ~= format, let root = reader.digest(), let count = reader.u32(),
+        let origin = reader.take(format == 1 ? 0 : Self.originBytes), let length = reader.u16(),
+        let name = reader.take(Int(length))
       else { return nil }
       path = PathText.string(Array(name))
       guard PathText.bytes(path).elementsEqual(name) else { return nil }
-      self.root = root
+      hasOrigin = format == 2
+      self.root = root.bytes.contains { $0 != 0 } ? root : nil
+      self.origin = origin.filter { $0 != 0 }
       rewrittenChanges = Int(count)
     }
 
     func encode() -> [UInt8] {
-      var bytes = [Self.format] + (root?.bytes ?? [UInt8](repeating: 0, count: Digest.byteCount))
+      var bytes = [hasOrigin ? 2 : 1] + (root?.bytes ?? [UInt8](repeating: 0, count: Digest.byteCount))
       bytes.append(littleEndian: UInt32(clamping: rewrittenChanges))
+      if hasOrigin {
+        bytes += (origin + [UInt8](repeating: 0, count: Self.originBytes)).prefix(Self.originBytes)
+      }
       bytes.append(PathText.bytes(path), prefix: .u16)
       return bytes
     }
@@ -47,7 +58,7 @@ final class PullRecord {
   private let file: OpenFile
   /// Replaces the file atomically; `nil` for a file in memory.
   private let replace: (([UInt8]) throws -> Void)?
-  private var header: Header
+  var header: Header
   private var start: Int
   private var changeCount: Int
   private var pending: [UInt8] = []
@@ -93,17 +104,24 @@ final class PullRecord {
   }
 
   /// Records the end of a pull. The record must not be used afterwards.
-  /// - Parameter root: that of the entries which the directory shares with the keyspace.
-  func finish(with changes: [Change], root: Digest) {
+  /// - Parameter root: that of the entries which the directory shares with the keyspace, if pulls have written them all.
+  func finish(with changes: [Change], root: Digest?) {
     guard !changes.isEmpty || root != header.root else { return }
     pending = []
     for change in changes + [.endOfPull] { change.append(to: &pending) }
     flush()
     header.root = root
     attempt {
-      try write(root.bytes, at: Header.rootOffset)
+      try write(header.encode(), at: 0)
       if changeCount > 2 * header.rewrittenChanges + Self.spareChanges { try rewrite() }
     }
+  }
+
+  /// The record must not be used afterwards.
+  func save(origin: [UInt8]) throws {
+    guard origin != header.origin || !header.hasOrigin || start == 0 else { return }
+    header.origin = origin
+    try header.hasOrigin && start > 0 ? write(header.encode(), at: 0) : rewrite()
   }
 
   /// Writes the record in its shortest form. The record must not be used afterwards.
@@ -111,6 +129,7 @@ final class PullRecord {
   func rewrite(for path: String? = nil) throws {
     let changes = read().encode()
     header.path = path ?? header.path
+    header.hasOrigin = true
     header.rewrittenChanges = changes.count / Change.byteCount
     if let replace { return try replace(header.encode() + changes) }
     try begin()

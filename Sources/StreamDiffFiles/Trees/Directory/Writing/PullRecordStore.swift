@@ -3,17 +3,18 @@ import Glibc
 import StreamDiffCore
 import Synchronization
 
-/// Finds the `PullRecord` of a directory in the user's state, and removes those of directories that are gone. Calls block.
+/// Finds the `PullRecord` of a destination in the user's state, and removes those of destinations that are gone. Calls block.
 ///
 /// Half of a record's name comes from the directory's path, and half from its inode and that inode's generation. A
 /// directory that was copied or created anew thus has no record, and one that was moved keeps it. On a file system without
-/// generations, only the path counts.
+/// generations, and for a destination that is a file, only the path counts.
 ///
 /// A record belongs to one user on one host. If that user's state directory is not writable, a single pull has no
 /// record, and so deletes nothing unless it has `--delete`.
 struct PullRecordStore: Sendable {
-  /// Holds a record that cannot be saved, for the further rounds of a continuous pull.
+  /// What the rounds of a pull share, including a record that cannot be saved.
   final class Memory: Sendable {
+    let scope: ReadScope = ReadScope()
     private let latest: Mutex<(name: Digest, file: OpenFile)?> = Mutex(nil)
 
     fileprivate func file(named name: Digest, creating: Bool) -> OpenFile? {
@@ -41,10 +42,12 @@ struct PullRecordStore: Sendable {
   let directory: String?
   let memory: Memory
 
-  /// - Parameter root: the locked directory at `path`.
+  /// - Parameter root: the locked directory of `location`.
   /// - Returns: `nil` if there is no record, and the pull is a dry run or cannot create one.
-  func open(for path: String, _ root: OpenFile, _ rules: PullRules) -> PullRecord? {
-    guard let resolved = PathText.resolved(path), let name = Self.name(of: resolved, root) else { return nil }
+  func open(for location: TreeLocation, _ root: OpenFile, _ rules: PullRules) -> PullRecord? {
+    guard let resolved = ScanCacheFile.resolve(location.shownPath),
+      let name = Self.name(of: resolved, location.file == nil ? root : nil)
+    else { return nil }
     if let file = memory.file(named: name, creating: false) {
       return PullRecord(file, of: resolved, replace: nil)
     }
@@ -58,13 +61,48 @@ struct PullRecordStore: Sendable {
     }
   }
 
+  /// - Returns: `nil` if the destination is missing or empty, and so has nothing to lose.
+  func origin(of path: String) -> String? {
+    let names = try? RootedDirectory(opening: TreeLocation(directory: path)).names(in: [])
+    guard names?.isEmpty != true, let directory, let (resolved, name) = Self.place(of: path) else {
+      return nil
+    }
+    let record = open(name, in: directory, for: resolved, isDryRun: true)
+    return String(decoding: record?.header.origin ?? separateOrigin(of: resolved), as: UTF8.self)
+  }
+
+  /// A pull that cannot save its origin goes on without it.
+  func save(origin: String, of path: String) {
+    guard let directory, let (resolved, name) = Self.place(of: path) else { return }
+    // A directory has its record by now, unless the pull would delete it.
+    guard
+      PathText.isFile(resolved)
+        || PathText.exists(PrivateDirectory(directory, suffix: Self.suffix).path(of: name)),
+      (try? open(name, in: directory, for: resolved, isDryRun: false)?.save(origin: Array(origin.utf8)))
+        != nil
+    else { return }
+    separateOriginPath(of: resolved).map { _ = unlink(PathText.cString($0)) }
+  }
+
+  /// The origin of a record in format 1 is in a file of its own.
+  private func separateOriginPath(of path: String) -> String? {
+    directory.map { "\($0)/\(SHA256.digest(PathText.bytes(path))).origin" }
+  }
+
+  private func separateOrigin(of path: String) -> [UInt8] {
+    separateOriginPath(of: path).flatMap { PrivateDirectory.read($0, limit: PullRecord.Header.originBytes) }
+      ?? []
+  }
+
   private func open(_ name: Digest, in directory: String, for path: String, isDryRun: Bool) -> PullRecord? {
     let files = PrivateDirectory(directory, suffix: Self.suffix)
     func record(named stored: Digest) -> PullRecord? {
       guard let file = Self.open(files.path(of: stored), isDryRun ? O_RDONLY : O_RDWR | O_CREAT) else {
         return nil
       }
-      return PullRecord(file, of: path) { try files.write($0, as: name, isDurable: false) }
+      let record = PullRecord(file, of: path) { try files.write($0, as: name, isDurable: false) }
+      if record.header.origin.isEmpty { record.header.origin = separateOrigin(of: record.header.path) }
+      return record
     }
     if PathText.exists(files.path(of: name)) { return record(named: name) }
     let others = Self.names(in: directory)
@@ -104,13 +142,21 @@ struct PullRecordStore: Sendable {
     return file
   }
 
-  private static func name(of path: String, _ directory: OpenFile) -> Digest? {
+  /// - Returns: `nil` if the path leads nowhere.
+  private static func place(of path: String) -> (path: String, name: Digest)? {
+    guard let resolved = PathText.resolved(path) else { return nil }
+    let root = try? TreeLocation(directory: resolved).openDirectory(O_RDONLY)
+    return name(of: resolved, root).map { (resolved, $0) }
+  }
+
+  /// - Parameter directory: `nil` for a file.
+  private static func name(of path: String, _ directory: OpenFile?) -> Digest? {
     var inode = noInode
     var generation: UInt64 = 0
-    let result = withUnsafeMutableBytes(of: &generation) {
-      ioctl(directory.descriptor, getGeneration, $0.baseAddress!)
+    let result = withUnsafeMutableBytes(of: &generation) { bytes in
+      directory.map { ioctl($0.descriptor, getGeneration, bytes.baseAddress!) }
     }
-    if result == 0, generation != 0, let status = try? directory.status(path: path) {
+    if result == 0, generation != 0, let status = try? directory?.status(path: path) {
       let numbers = [UInt8](littleEndian: status.st_ino) + [UInt8](littleEndian: generation)
       inode = Array(SHA256.digest(numbers).bytes.prefix(halfBytes))
     }
@@ -141,7 +187,7 @@ struct PullRecordStore: Sendable {
       return Self.name(of: header.path, try TreeLocation(directory: header.path).openDirectory(O_RDONLY))
         != name
     } catch {
-      return !PathText.exists(header.path + "/")
+      return !PathText.exists(header.path)
     }
   }
 }

@@ -5,8 +5,9 @@ import StreamDiffCore
 /// A change is two numbers, `key u64 LE | value u64 LE`. A later change of a key replaces an earlier one.
 ///
 ///     key            value                meaning
-///     path's hash    entry's hash         a pull has written this entry, or found it equal to the keyspace's
+///     path's hash    entry's hash         a pull has written this entry; release 0.10.0 also recorded equal entries so
 ///     path's hash    entry's hash - 1     the same, but the keyspace has lost it since
+///     path's hash    entry's hash - 2     a pull has found this entry equal to the keyspace's
 ///     path's hash    0                    the path holds nothing of a pull
 ///     scope's hash   1                    a pull has recorded all that it wrote at and below this path
 ///     0              entry's hash         a running pull may write this entry
@@ -19,13 +20,15 @@ package struct RecordedFiles: Sendable {
     case pulled
     /// An earlier pull has written it, and a later one did not find it in the keyspace.
     case leftover
+    /// A pull has found it equal to the keyspace's, so the user may have written it.
+    case adopted
     /// An interrupted pull has written it.
     case interrupted
     /// A pull has written other content to its path.
     case edited
     case foreign
 
-    var isPullsOwn: Bool { self != .edited && self != .foreign }
+    var isPullsOwn: Bool { self == .pulled || self == .leftover || self == .interrupted }
   }
 
   struct Change: Equatable {
@@ -37,9 +40,15 @@ package struct RecordedFiles: Sendable {
 
     static func announcing(_ entry: DirectoryEntry) -> Change { Change(key: 0, value: entry.hashes.entry) }
 
-    static func recording(_ entry: DirectoryEntry, isLeftover: Bool = false) -> Change {
+    static func recording(_ entry: DirectoryEntry, as origin: Origin) -> Change {
       let hashes = entry.hashes
-      return Change(key: hashes.path, value: isLeftover ? hashes.entry - 1 : hashes.entry)
+      let offset: UInt64 =
+        switch origin {
+        case .leftover: 1
+        case .adopted: 2
+        default: 0
+        }
+      return Change(key: hashes.path, value: hashes.entry - offset)
     }
 
     static func forgetting(_ path: [UInt8]) -> Change { Change(key: pathHash(path), value: 0) }
@@ -92,11 +101,17 @@ package struct RecordedFiles: Sendable {
     let value = values[hashes.path]
     if value == hashes.entry { return .pulled }
     if value == hashes.entry - 1 { return .leftover }
+    if value == hashes.entry - 2 { return .adopted }
     if announced.contains(hashes.entry) || SpareName.isName(of: entry.path) { return .interrupted }
     return value == nil ? .foreign : .edited
   }
 
   func knows(_ path: [UInt8]) -> Bool { values[pathHash(path)] != nil }
+
+  /// The hashes of all paths that may hold a pull's file within the selection; `nil` if the record does not have them all.
+  func paths(in selection: PathSelection?) -> Set<UInt64>? {
+    announced.isEmpty && covers(selection) ? Set(values.keys) : nil
+  }
 
   /// Whether the change would have no effect.
   func includes(_ change: Change) -> Bool {
@@ -138,7 +153,7 @@ private struct RecordHash {
   var value: UInt64 { (state ^ state >> 32) | 7 }
 }
 
-private func pathHash(_ path: [UInt8]) -> UInt64 {
+func pathHash(_ path: [UInt8]) -> UInt64 {
   var hash = RecordHash()
   hash.add(path)
   return hash.value

@@ -10,11 +10,13 @@ struct RoundCommit {
   /// Originals that have a new name, and still their old mode and attributes.
   private(set) var moved: [DirectoryEntry] = []
 
-  private let staged: StagedChanges
+  let staged: StagedChanges
   /// Paths that the next round writes.
   private let postponed: Set<[UInt8]>
   /// The keyspace's entries that the directory has afterwards.
-  private let result: PendingContent
+  let result: PendingContent
+  /// Why the pull must not change a database.
+  let reasonToKeep: (DatabaseUnit) -> String?
   /// The changes to try next, last first.
   private var ready: [[UInt8]] = []
   /// By content key, the changes that would destroy needed content.
@@ -25,7 +27,11 @@ struct RoundCommit {
   /// New paths that take over the inode of an original, with its stamp.
   private var linked: [(path: [UInt8], stamp: FileStamp)] = []
 
-  init(_ staged: StagedChanges, postponed: Set<[UInt8]>, leadingTo result: PendingContent) {
+  init(
+    _ staged: StagedChanges, postponed: Set<[UInt8]>, leadingTo result: PendingContent,
+    reasonToKeep: @escaping (DatabaseUnit) -> String?
+  ) {
+    self.reasonToKeep = reasonToKeep
     self.staged = staged
     self.postponed = postponed
     self.result = result
@@ -39,6 +45,7 @@ struct RoundCommit {
     try staged.evacuateSpares()
     if !staged.files.isEmpty { try staged.disk.sync() }
     if staged.disk.edits != nil { withdrawEditedLinks() }
+    try commitDatabases()
     for key in Array(staged.newNames.keys)
     where staged.originals.keepsContent(key, isLeaving: staged.isLeaving) {
       staged.newNames[key] = nil
@@ -64,8 +71,9 @@ struct RoundCommit {
     switch file.source {
     case .temporary: return
     case .original:
-      let reuse = try staged.originals.reuse(
-        for: file.entry, replaces: file.old != nil, isLeaving: staged.isLeaving)
+      let reuse = try staged.originals.reuse(for: file.entry, replaces: file.old != nil) { [staged] in
+        staged.isLeaving($0) && staged.database(including: $0)?.isInUse != true
+      }
       temporary = reuse?.temporary
       if reuse?.needsMetadata == true { needingMetadata.insert(path) }
       if let stamp = reuse?.linkedStamp { linked.append((path, stamp)) }
@@ -113,11 +121,11 @@ struct RoundCommit {
     }
   }
 
-  private mutating func name(_ entry: DirectoryEntry) throws(FileError) {
+  mutating func name(_ entry: DirectoryEntry) throws(FileError) {
     let path = entry.path
     let setbacks = staged.setbacks.count
     let predecessors = staged.predecessors[path] ?? []
-    if let obstacle = try staged.name(path, in: result) {
+    if let obstacle = try staged.name(path) {
       let name = if case .sameName(let other) = obstacle { other } else { Array(BytePath(path).name) }
       guard let removal = staged.removal(named: name, beside: path) else {
         return staged.skip(path, obstacle.reason)
@@ -130,18 +138,21 @@ struct RoundCommit {
     for released in [key] + predecessors { ready += waiting.removeValue(forKey: released) ?? [] }
   }
 
-  private mutating func remove(_ path: [UInt8]) throws(FileError) {
+  mutating func remove(_ path: [UInt8]) throws(FileError) {
     guard let entry = staged.removals.removeValue(forKey: path) else { return }
     do throws(FileError) {
       if entry.kind != .directory { try staged.disk.edits?.check(path, holds: entry) }
       try staged.disk.remove(path)
-      guard !DirectoryKey.isDirectory(path) else { return }
-      deleted.append(path)
-      staged.report(path, isDeletion: true)
+      if !DirectoryKey.isDirectory(path) { noteDeletion(of: path) }
     } catch {
       guard error.concernsOneEntry(path) else { throw error }
       staged.setbacks.append(.notRemoved(entry, reason: error.detail))
     }
+  }
+
+  mutating func noteDeletion(of path: [UInt8]) {
+    deleted.append(path)
+    staged.report(path, isDeletion: true)
   }
 
   /// Removes the directories in which no removal waits.
@@ -183,7 +194,7 @@ struct RoundCommit {
     return waiting.count < count
   }
 
-  private func keep(_ path: [UInt8], _ reason: String) {
+  func keep(_ path: [UInt8], _ reason: String) {
     guard let entry = staged.removals.removeValue(forKey: path) else { return staged.skip(path, reason) }
     staged.setbacks.append(.notRemoved(entry, reason: reason))
   }

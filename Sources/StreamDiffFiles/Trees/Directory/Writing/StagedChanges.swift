@@ -36,6 +36,13 @@ final class StagedChanges {
     /// The file's local source proved unusable, so the peer must send its content.
     case needsContent(File)
     case notRemoved(DirectoryEntry, reason: String)
+
+    var path: [UInt8] {
+      switch self {
+      case .skipped(let file, _), .needsContent(let file): file.entry.path
+      case .notRemoved(let entry, _): entry.path
+      }
+    }
   }
 
   let disk: WritableTree
@@ -56,8 +63,8 @@ final class StagedChanges {
   var onChange: (@Sendable (_ path: [UInt8], _ isDeletion: Bool) -> Void)?
   /// Learns of each entry before it has its name, so that a killed pull leaves none that counts as foreign.
   var record: PullRecord?
-  /// Whether a database must not get its name beside a `StayingLog`.
-  var checksLogs: Bool = false
+  /// Whether the files of a `DatabaseUnit` wait for each other.
+  var keepsDatabasesWhole: Bool = false
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
@@ -211,7 +218,7 @@ final class StagedChanges {
     guard !batch.isEmpty else { return }
     try disk.sync()
     // In the order of arrival: of two paths that are the same to the file system, the first is written.
-    for path in takeBatch() where files[path].map(mayGoEarly) == true { _ = try name(path) }
+    for path in takeBatch() { try nameEarly(path) }
   }
 
   /// Has the disk sync the batch in the background. `nameSyncedFiles` then gives its files their names.
@@ -231,9 +238,25 @@ final class StagedChanges {
 
   private func name(_ synced: [(path: [UInt8], temporary: UInt64)]) throws(FileError) {
     // A path that has been staged again has another file, which that sync has not covered.
-    for (path, number) in synced where temporary(of: path) == number && files[path].map(mayGoEarly) == true {
-      _ = try name(path)
+    for (path, number) in synced where temporary(of: path) == number { try nameEarly(path) }
+  }
+
+  private func nameEarly(_ path: [UInt8]) throws(FileError) {
+    if files[path].map(mayGoEarly) == true, database(including: path) == nil { _ = try name(path) }
+  }
+
+  /// The database to which a staged change belongs.
+  func database(including path: [UInt8], isLocking: Bool = false) -> DatabaseUnit? {
+    guard keepsDatabasesWhole else { return nil }
+    func willExist(_ path: [UInt8]) -> Bool {
+      files[path] != nil && location(of: path).map { DatabaseUnit.isDatabase($0, in: disk.tree) } == true
     }
+    let file = files[path]
+    let isCandidate =
+      DatabaseUnit.mayInclude(path, size: (file?.old ?? removals[path])?.file?.size)
+      || DatabaseUnit.mayInclude(path, size: file?.entry.file?.size) && willExist(path)
+    return isCandidate
+      ? DatabaseUnit(including: path, in: disk.tree, isLocking: isLocking, willExist: willExist) : nil
   }
 
   private func temporary(of path: [UInt8]) -> UInt64? {
@@ -250,14 +273,10 @@ final class StagedChanges {
 
   /// Gives a synced file its name. Skips the path when only this file cannot be renamed.
   ///
-  /// - Parameter result: what the round leads to. Before that is known, a database waits for any log.
   /// - Returns: what has the name, and keeps the file from getting it.
-  func name(_ path: [UInt8], in result: PendingContent? = nil) throws(FileError) -> WritableTree.Obstacle? {
+  func name(_ path: [UInt8]) throws(FileError) -> WritableTree.Obstacle? {
     guard let file = files[path], case .temporary(let number) = file.source else { return nil }
     record?.flush()
-    for log in checksLogs ? StayingLog.paths(beside: file.entry, in: disk.tree) : [] {
-      guard let result, isLeaving(log) || result[log] != nil else { return .log(log) }
-    }
     do throws(FileError) {
       if !file.isNamed,
         let obstacle = try disk.rename(TemporaryName.make(number), to: path, replacing: file.old)

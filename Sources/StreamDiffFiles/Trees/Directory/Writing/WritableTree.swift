@@ -10,15 +10,12 @@ final class WritableTree {
     case directory
     /// A name that exists, and that the file system takes for the same.
     case sameName([UInt8])
-    /// The path of a log that SQLite would apply to the new file.
-    case log([UInt8])
 
     var reason: String {
       switch self {
       case .directory: "a directory that stays has this name"
       case .sameName(let other):
         "to the file system its name is the same as \(printable(other)), which exists"
-      case .log(let path): "SQLite would apply \(printable(path)) to it: \(StayingLog.remedy)"
       }
     }
   }
