@@ -27,8 +27,10 @@ extension Deployment {
       try rename(Self.place(of: tree), to: UnversionedFiles.sortingPlace(of: tree))
     } catch {
       // Only the application's files have to stay.
-      let isLeftover = Leftovers(in: path(of: tree), TreeSeal(of: tree, at: path), local, beside: [])
-        .makeTest()
+      let isLeftover = Leftovers(
+        in: path(of: tree), TreeSeal(of: tree, at: path), CarryRecord(of: tree, at: path), local, beside: []
+      )
+      .makeTest()
       removeFiles(in: Self.place(of: tree)) { file, status in
         local.isKept(file) || local.isShared(file) || isLeftover(file, status)
       }
@@ -107,6 +109,7 @@ extension Deployment {
     // Its seal names the version of an activated tree that is gone.
     TreeSeal.keep(of: present + [activated].compactMap { $0 }, at: path)
     FormerFiles(at: path).keep(of: present)
+    CarryRecord.keep(of: present, at: path)
     try removeRetired()
   }
 

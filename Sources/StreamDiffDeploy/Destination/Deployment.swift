@@ -13,9 +13,11 @@ import Synchronization
 ///     trees/.sorting-NAME/     a tree on its way to set-aside/unversioned/NAME; see `UnversionedFiles`
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
+///     set-aside/displaced/NAME/   the application's files whose paths the next tree has claimed; see `Handover`
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
 ///                              remembers, seals/: each `TreeSeal`, former/: the `FormerFiles`, the `RecordFile`,
 ///                              `carrying` and reserve/: see `InPlaceSwitch`, `order`: a link that holds the `TreeOrder`,
+///                              carried/: each `CarryRecord`,
 ///                              `lock`: see `DestinationLock`, `deaths`: see `DeathCounter`,
 ///                              and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
@@ -200,17 +202,24 @@ package final class Deployment: Sendable {
     try? removeRetired()
   }
 
-  /// Makes the next tree durable, then the current one.
-  func switchToNext(_ seal: TreeSeal, syncing scope: SyncScope) throws(FileError) -> TreeName {
+  /// Gives the next tree its name and its seal. No pull discards it afterwards.
+  /// - Parameter needsSeal: whether the tree will get files that only the seal tells from the version's.
+  func nameNext(_ seal: TreeSeal, needsSeal: Bool) throws(FileError) -> TreeName {
     let serial = order.nextSerial(among: try deployedTrees().map(\.serial))
     let tree = TreeName(serial: serial, version: seal.version, root: seal.root)
-    seal.save(for: tree, at: path)
+    guard seal.save(for: tree, at: path) || !needsSeal else {
+      throw FileError(.noSpace, path: statePath, "has no room for the list of the new tree's files")
+    }
+    CarryRecord.remove(of: tree, at: path)
     InPlaceSwitch.fillReserve(of: self)
     try rename(Self.next, to: Self.place(of: tree))
-    try makeCurrent(tree, seal, syncing: scope)
     return tree
   }
 
+  /// Undoes `nameNext`.
+  func unname(_ tree: TreeName) throws(FileError) { try rename(Self.place(of: tree), to: Self.next) }
+
+  /// Makes a tree durable, then the current one.
   func makeCurrent(_ tree: TreeName, _ seal: TreeSeal?, syncing scope: SyncScope) throws(FileError) {
     try point(Self.currentLink, to: tree, syncing: scope)
     if let seal { TreeOrigin(in: self).record(seal, of: tree) }

@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffCore
 
 /// The entries of a tree that `--exclude` passes on to the next tree, at one moment. Calls block.
 ///
@@ -71,6 +72,10 @@ struct ExcludedFiles: Sendable {
       }
     }
     guard !added.isEmpty else { return nil }
+    // A kept tree may have such a link where the excluded files need a directory.
+    for parent in Set(added.flatMap { BytePath($0).parents }) {
+      ForwardingLink.remove(at: parent, in: directory)
+    }
     return try TreeLinker(adding: added, of: tree, to: target, local, requiresKept: requiresAll).ownerWarning
   }
 }

@@ -76,7 +76,7 @@ struct FilesInUse: Sendable {
   }
 
   /// Also sees the locks of other PID namespaces and machines. In doubt, the file is locked.
-  private static func isLocked(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
+  static func isLocked(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
     guard let file = try? tree.file(path) else { return true }
     defer { extendLifetime(file) }
     var probe = flock()
@@ -93,6 +93,12 @@ struct FilesInUse: Sendable {
   /// Reads the header of a file that this process does not use. In doubt, it is a database.
   static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, locks: [ino_t: FileLock] = [:]) -> Bool {
     seemsDatabase(path, in: tree) || isDatabase(path, in: tree, locks)
+  }
+
+  /// Whether a directory holds a LevelDB or a RocksDB.
+  static func isLevelDB(_ directory: [UInt8], in tree: RootedDirectory) -> Bool {
+    (directory.isEmpty || DirectoryKey.isDirectory(directory))
+      && ["CURRENT", "LOCK"].allSatisfy { tree.stamp(of: directory + $0.utf8) != nil }
   }
 
   /// Whether a file is a database with any data. A file that cannot be read counts only by its name or its journal.

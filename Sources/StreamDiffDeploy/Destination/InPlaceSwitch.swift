@@ -32,9 +32,8 @@ struct InPlaceSwitch {
     return try deployment.base.flatMap { old throws(FileError) in try linkExcludedFiles(of: old, into: tree) }
   }
 
+  /// Call `linkShared` first.
   func run(to tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
-    try? deployment.discardNext()
-    try linkShared(into: tree)
     deployment.noteReuse(of: tree)
     guard let old = deployment.base, old != tree, (try? linkExcludedFiles(of: old, into: tree)) == nil else {
       return try deployment.makeCurrent(tree, seal, syncing: .fileSystem)
@@ -56,9 +55,12 @@ struct InPlaceSwitch {
     exchangeExcludedFiles(of: old, with: tree, doneAfter: FileStamp(status).changed)
   }
 
-  private func linkShared(into tree: TreeName) throws(FileError) {
+  func linkShared(into tree: TreeName) throws(FileError) {
     let target = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
-    for entry in local.shared { makeDirectories(entry.parents, in: target) }
+    for entry in local.shared {
+      makeDirectories(entry.parents, in: target)
+      ForwardingLink.remove(at: entry.path, in: target)
+    }
     try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
   }
 
@@ -93,7 +95,7 @@ struct InPlaceSwitch {
       wanted.covers)
     // An excluded directory moves as a whole, so it gains no entry.
     let names = differing.map { path in
-      Self.name(BytePath(path).parents.first(where: local.isKept) ?? path)
+      BytePath(BytePath(path).parents.first(where: local.isKept) ?? path).withoutSlash
     }
     for name in Set(names) {
       if let start, let status = try? to.status(of: name), FileStamp(status).changed > start { continue }
@@ -103,7 +105,7 @@ struct InPlaceSwitch {
       }
       let isReplaced = held.inodes[name] != nil || held.inodes[name + [UInt8(ascii: "/")]] != nil
       let isCarried =
-        isReplaced ? exchange(name, between: from, and: to) : bring(name, from: from, to: to)
+        isReplaced ? from.exchange(name, with: to) : bring(name, from: from, to: to)
       if !isCarried {
         warn(
           "cannot move the excluded \(from.display(name)) to the current tree: copy it if the application needs it"
@@ -112,26 +114,29 @@ struct InPlaceSwitch {
     }
   }
 
-  private func exchange(_ path: [UInt8], between from: RootedDirectory, and to: RootedDirectory) -> Bool {
-    guard let (first, name) = try? from.parent(of: path), let second = try? to.parent(of: path).directory
-    else {
-      return false
-    }
-    return first.exchange(name, with: name, in: second)
-  }
-
   private func bring(_ path: [UInt8], from: RootedDirectory, to: RootedDirectory) -> Bool {
     makeDirectories(BytePath(path).parents, in: to)
     return move(path, from: from, to: to)
   }
 
-  /// Takes the missing ones from the reserve if the disk is full. Parents come first.
+  /// Parents come first.
   private func makeDirectories(_ directories: [[UInt8]], in tree: RootedDirectory) {
-    for directory in directories where (try? tree.makeDirectories([directory], mode: 0o755)) == nil {
-      guard let (parent, name) = try? tree.parent(of: directory) else { return }
-      _ = Self.reserve.first { spare in
+    for directory in directories {
+      ForwardingLink.remove(at: directory, in: tree)
+      try? Self.makeDirectory(directory, in: tree, of: deployment)
+    }
+  }
+
+  /// Takes the directory from the reserve if the disk is full.
+  static func makeDirectory(_ directory: [UInt8], in tree: RootedDirectory, of deployment: Deployment)
+    throws(FileError)
+  {
+    do { try tree.makeDirectories([directory], mode: 0o755) } catch {
+      let (parent, name) = try tree.parent(of: directory)
+      let isTaken = reserve.contains { spare in
         withCString(name) { renameat(deployment.root.root.descriptor, spare, parent.descriptor, $0) } == 0
       }
+      guard isTaken else { throw error }
     }
   }
 
@@ -144,9 +149,15 @@ struct InPlaceSwitch {
   }
 
   private func removeJournal() { unlinkat(deployment.root.root.descriptor, Self.journal, 0) }
+}
 
-  private static func name(_ path: [UInt8]) -> [UInt8] {
-    DirectoryKey.isDirectory(path) ? path.dropLast() : path
+extension RootedDirectory {
+  /// Exchanges the entries that two trees have at one path.
+  func exchange(_ path: [UInt8], with other: RootedDirectory) -> Bool {
+    guard let (first, name) = try? parent(of: path), let second = try? other.parent(of: path).directory else {
+      return false
+    }
+    return first.exchange(name, with: name, in: second)
   }
 }
 

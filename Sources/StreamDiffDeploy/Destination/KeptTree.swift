@@ -5,11 +5,17 @@ struct TreeDifference: Sendable {
   let files: Int
   /// Those that are not the current tree's inodes.
   let changed: Set<[UInt8]>
-  /// What only the current tree has, except bytecode, which Python adds by itself.
+  /// What only the current version has.
   let deleted: Set<[UInt8]>
 
   /// Lists the current tree, without a system call for each file. Blocks.
-  init(of own: [(path: [UInt8], inode: UInt64)], beside current: String, _ local: LocalPaths) {
+  /// - Parameter directories: those of the kept tree.
+  init(
+    of own: [(path: [UInt8], inode: UInt64)], directories: Set<[UInt8]>, inDeploymentAt deployment: String,
+    _ local: LocalPaths
+  ) {
+    let current = Deployment.basePath(in: deployment)
+    let shipped = Deployment.baseTree(at: deployment).map { ShippedFiles(of: $0, at: deployment, local) }
     var live = [[UInt8]: UInt64](minimumCapacity: own.count)
     if let tree = try? RootedDirectory(opening: TreeLocation(directory: current)) {
       let logs = WriteAheadFiles(in: tree, local)
@@ -17,7 +23,7 @@ struct TreeDifference: Sendable {
       while let directory = waiting.popLast() {
         for (path, inode) in (try? tree.entries(in: directory)) ?? [] where !local.contains(path) {
           if DirectoryKey.isDirectory(path) {
-            waiting.append(path)
+            if directories.contains(path) || shipped?.lacks(path) != true { waiting.append(path) }
           } else if !logs.holdsNoData(path) {
             live[path] = inode
           }
@@ -26,7 +32,7 @@ struct TreeDifference: Sendable {
     }
     files = own.count
     changed = Set(own.filter { live.removeValue(forKey: $0.path) != $0.inode }.map(\.path))
-    deleted = Set(live.keys.filter { !PythonCache.contains($0) })
+    deleted = Set(live.keys.filter { !PythonCache.contains($0) && shipped?.lacks($0) != true })
   }
 }
 
@@ -39,7 +45,7 @@ struct KeptTree: Sendable {
 
   /// Blocks.
   /// - Returns: `nil` if the tree is gone.
-  init?(_ inspection: TreeInspection, beside current: String, _ local: LocalPaths) {
+  init?(_ inspection: TreeInspection, inDeploymentAt deployment: String, _ local: LocalPaths) {
     guard let tree = try? RootedDirectory(opening: TreeLocation(directory: inspection.path)) else {
       return nil
     }
@@ -50,6 +56,8 @@ struct KeptTree: Sendable {
     }
     path = inspection.path
     files = Set(own.map(\.path))
-    difference = TreeDifference(of: own, beside: current, local)
+    difference = TreeDifference(
+      of: own, directories: Set(inspection.intact.filter(\.isDirectory).map(\.path)),
+      inDeploymentAt: deployment, local)
   }
 }

@@ -3,13 +3,25 @@ import StreamDiffCore
 
 /// The files that programs have added to a tree or edited there, and that have no other name. `OldFile` has the rule.
 struct Leftovers: Sendable {
-  /// Also has the directories that cannot be listed.
+  enum Purpose: Sendable {
+    case pruning
+    /// The tree is live, and the first of the others will replace it.
+    case nextSwitch
+    /// A switch has left the tree, and the first of the others is live.
+    case lateFiles
+  }
+
+  /// Also has the directories that cannot be listed, and those that a switch moves as a whole.
   private(set) var files: [[UInt8]] = []
   /// The directories of the tree's version.
-  private(set) var directories: Set<[UInt8]> = []
+  private var directories: Set<[UInt8]> = []
   private let tree: String
   private let others: [String]
   private let local: LocalPaths
+  private let record: CarryRecord
+  private let purpose: Purpose
+  private let movesDirectories: Bool
+  private var expendable: ExpendableFiles?
   /// In key order. Of two entries with one path, the first counts.
   private var shipped: [SealedEntry] = []
   /// The databases that are no leftovers, and beside which a reader has left files without data.
@@ -17,7 +29,13 @@ struct Leftovers: Sendable {
 
   /// Takes a file with a new modification time for edited, and any file of a tree without a seal for added. Blocks.
   /// - Parameter others: the directories that stay, and may have the same files under the same paths.
-  init(in tree: String, _ seal: TreeSeal?, _ local: LocalPaths, beside others: [String]) {
+  init(
+    in tree: String, _ seal: TreeSeal?, _ record: CarryRecord, _ local: LocalPaths, beside others: [String],
+    for purpose: Purpose = .pruning
+  ) {
+    self.record = record
+    self.purpose = purpose
+    movesDirectories = purpose != .pruning && seal?.allowsCarrying == true
     self.tree = tree
     self.others = others
     self.local = local
@@ -27,9 +45,12 @@ struct Leftovers: Sendable {
 
   /// Also reads the files in doubt.
   static func reading(
-    _ tree: String, named name: TreeName, _ seal: TreeSeal?, _ local: LocalPaths, beside others: [String]
+    _ tree: String, named name: TreeName, _ seal: TreeSeal?, _ record: CarryRecord, _ local: LocalPaths,
+    beside others: [String], for purpose: Purpose = .pruning
   ) async throws -> Leftovers {
-    let first = await FileThreads.run { Leftovers(in: tree, seal, local, beside: others) }
+    let first = await FileThreads.run {
+      Leftovers(in: tree, seal, record, local, beside: others, for: purpose)
+    }
     guard seal == nil || first.files.contains(where: { first.shippedEntry($0) != nil }) else { return first }
     let intact = await TreeInspection.reading(tree, named: name, seal, local)?.intact ?? []
     // A reading that was cancelled has found every touched file edited.
@@ -41,8 +62,7 @@ struct Leftovers: Sendable {
     }
   }
 
-  /// The files and links of the tree's version.
-  var shippedFiles: [[UInt8]] { shipped.map(\.path) }
+  func open() -> RootedDirectory? { Self.open(tree) }
 
   /// Whether the tree's version has no file at this path.
   func isAdded(_ path: [UInt8]) -> Bool { shippedEntry(path) == nil }
@@ -70,11 +90,45 @@ struct Leftovers: Sendable {
     shipped = entries.filter { !$0.isDirectory } + shipped
     shipped.sort { KeyOrder.precedes($0.path, $1.path) }
     let others = others.compactMap(Self.open)
-    files = root.unlinkedFiles(beside: others, skipping: local.isDisposable).filter { path in
+    let built = Set(
+      Set(record.built.keys.map { BytePath($0).parent }).flatMap { BytePath($0).parents + [$0] })
+    var whole: [[UInt8]] = []
+    let found = root.unlinkedFiles(beside: others) { path in
+      guard DirectoryKey.isDirectory(path), !directories.contains(path) else { return false }
+      let isNeeded = local.contains(path) || local.leadsToLocalPath(path, in: root)
+      if !isNeeded, local.discards(path) || PythonCache.contains(path) { return true }
+      guard movesDirectories else { return false }
+      if isNeeded { return local.contains(path) }
+      let isRebuilt = built.contains(path) && isRebuilt(path, in: others.first)
+      guard
+        FilesInUse.isLevelDB(path, in: root) || !isRebuilt && !isMerged(path, of: root, into: others.first)
+      else { return false }
+      whole.append(path)
+      return true
+    }
+    expendable = ExpendableFiles(among: found.filter(isAdded), in: root, shipped: directories, local)
+    files = found.filter { path in
       guard let status = try? root.status(of: path) else { return root.hidesStatus(of: path) }
       return describe(path, status, in: root, beside: others).isLeftover
     }
+    files += whole
     dropFilesOfReaders(in: root)
+  }
+
+  /// Whether a switch must take the entries of an added directory one by one: some stay behind, or the next tree has its own.
+  private func isMerged(_ directory: [UInt8], of root: RootedDirectory, into next: RootedDirectory?) -> Bool {
+    let caches = BytePath(directory).parent.isEmpty ? ExpendableFiles.cacheNames : []
+    return ExpendableFiles.isCache(directory, in: root, shipped: directories)
+      || caches.contains { (try? root.status(of: directory + $0))?.isDirectory == true }
+      || local.hasDisposablePath(in: directory, of: root)
+      || (try? next?.names(in: directory))?.isEmpty == false
+  }
+
+  /// Whether the output of `--check` at this path has a successor. If not, a switch carries it like any other file.
+  private func isRebuilt(_ path: [UInt8], in next: RootedDirectory?) -> Bool {
+    guard purpose == .nextSwitch, let next else { return true }
+    let top = BytePath(path).parents.first { !directories.contains($0) } ?? path
+    return next.stamp(of: top) != nil
   }
 
   /// A database that is a leftover keeps even an empty log, because its program may still commit to it.
@@ -108,23 +162,16 @@ struct Leftovers: Sendable {
     var file = OldFile()
     file.isShipped = shippedEntry(path)?.hasContent(of: status) ?? directories.contains(path)
     if file.isShipped { return file }
-    file.isReproducible = isReproducible(path, status, in: root)
+    file.isReproducible = expendable?.contains(path, status, isAdded: isAdded(path), in: root) ?? false
+    // A pull that was killed before its switch has left the list of linked files, which means nothing for a live tree.
+    file.isSuperseded =
+      purpose != .nextSwitch && record.isLinked(path, status)
+      || record.isBuilt(path, status) && isRebuilt(path, in: others.first)
     let identity = FileStamp(status).identity
     file.hasOtherName = others.contains { other in
       (try? other.status(of: path)).map { FileStamp($0).identity } == identity
     }
     return file
-  }
-
-  private func isReproducible(_ path: [UInt8], _ status: stat, in root: RootedDirectory) -> Bool {
-    if local.isDisposable(path) || PythonCache.contains(path) { return true }
-    switch status.st_mode & S_IFMT {
-    case S_IFREG: return TemporaryName.matches(BytePath(path).name)
-    case S_IFLNK: return (try? FileReader(root).target(of: path)) == LocalPaths.Shared.target(of: path)
-    case S_IFDIR: return false
-    // Sockets, pipes and devices hold no data.
-    default: return true
-    }
   }
 
   private static func open(_ directory: String) -> RootedDirectory? {

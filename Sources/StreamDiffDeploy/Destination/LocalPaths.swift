@@ -45,10 +45,15 @@ package struct LocalPaths: Sendable {
   package let patterns: [String]
   /// Those of `--exclude` and `--disposable`.
   let givenPatterns: [String]
+  let disposablePatterns: [String]
   let shared: [Shared]
   /// Each tree passes these on to the next.
   private let excluded: Exclusions
   private let disposable: Exclusions
+  /// Whether a disposable pattern such as `*` matches every path. Unlike the others, it does not override `--exclude`.
+  private let discardsAll: Bool
+  /// The disposable patterns as relative paths.
+  private let disposablePaths: [[UInt8]]
   private let all: Exclusions
 
   package init(excluded: [String], disposable: [String], shared: [String]) throws {
@@ -65,8 +70,12 @@ package struct LocalPaths: Sendable {
     }
     self.shared = shared
     givenPatterns = try Exclusions(excluded + disposable).texts
-    patterns = excluded + disposable + shared.map { Exclusions.pattern(matching: $0.path) }
-    (self.excluded, self.disposable) = (try Exclusions(excluded), try Exclusions(disposable))
+    disposablePatterns = disposable
+    patterns = excluded + shared.map { Exclusions.pattern(matching: $0.path) }
+    let particular = disposable.filter { !["*", "**", "/*", "/**"].contains($0) }
+    discardsAll = particular.count < disposable.count
+    (self.excluded, self.disposable) = (try Exclusions(excluded), try Exclusions(particular))
+    disposablePaths = self.disposable.texts.map { Array($0.utf8.drop { $0 == UInt8(ascii: "/") }) }
     all = try Exclusions(patterns)
   }
 
@@ -76,6 +85,30 @@ package struct LocalPaths: Sendable {
   func contains(_ path: [UInt8]) -> Bool { all.contains(path) }
 
   func isDisposable(_ path: [UInt8]) -> Bool { disposable.contains(path) && !isShared(path) }
+
+  /// Whether `--disposable` gives up an entry, provided that the version lacks it.
+  func discards(_ path: [UInt8]) -> Bool { isDisposable(path) || discardsAll && !contains(path) }
+
+  /// Whether a disposable pattern spells out a path in this directory. It does not list the directory. Blocks.
+  func hasDisposablePath(in directory: [UInt8], of tree: RootedDirectory) -> Bool {
+    disposablePaths.contains { path in
+      path.starts(with: directory)
+        || isDisposable(directory + path) && tree.stamp(of: directory + path) != nil
+    }
+  }
+
+  /// Whether a shared or excluded path lies below a directory. Blocks.
+  func leadsToLocalPath(_ directory: [UInt8], in tree: RootedDirectory) -> Bool {
+    if shared.contains(where: { $0.path.starts(with: directory) }) { return true }
+    var waiting = hasKept ? [directory] : []
+    while let next = waiting.popLast() {
+      for (path, _) in (try? tree.entries(in: next)) ?? [] where !isDisposable(path) {
+        if isKept(path) { return true }
+        if DirectoryKey.isDirectory(path) { waiting.append(path) }
+      }
+    }
+    return false
+  }
 
   /// Whether the path may hold the only copy of some data.
   func isKept(_ path: [UInt8]) -> Bool { excluded.contains(path) && !isDisposable(path) && !isShared(path) }

@@ -1,20 +1,27 @@
 import Glibc
+import StreamDiffCore
 
 /// `DEST/set-aside`, which keeps the application's files of removed trees that have no other copy. Calls block.
 struct SetAside {
   static let directory = "set-aside/"
+  /// Has a folder for each tree, with the entries whose paths the next tree has claimed.
+  static let displaced: String = "\(directory)displaced/"
 
   let root: RootedDirectory
 
   /// The trees from which it has files, oldest first.
-  var trees: [TreeName] {
-    ((try? root.names(in: Array(Self.directory.utf8))) ?? []).compactMap { TreeName($0) }.sorted {
-      $0.serial < $1.serial
-    }
-  }
+  var trees: [TreeName] { trees(in: Self.directory) }
 
   /// The directory of each of them, with a final "/".
   var folders: [[UInt8]] { trees.map { Array("\(Self.directory)\($0)/".utf8) } }
+
+  var displacedFolders: [[UInt8]] { trees(in: Self.displaced).map { Array("\(Self.displaced)\($0)/".utf8) } }
+
+  private func trees(in directory: String) -> [TreeName] {
+    ((try? root.names(in: Array(directory.utf8))) ?? []).compactMap { TreeName($0) }.sorted {
+      $0.serial < $1.serial
+    }
+  }
 
   /// - Returns: the path of one file, if it has any.
   func example() -> [UInt8]? {
@@ -56,21 +63,61 @@ struct SetAside {
   private func isUnshared(
     _ path: [UInt8], _ identity: FileStamp.Identity, in old: RootedDirectory, _ local: LocalPaths
   ) -> Bool {
-    local.isShared(path) && !local.shared.contains { $0.path == path && SharedLinks.isLinked($0, in: old) }
+    local.isShared(path) && !ForwardingLink.exists(at: path, in: old)
+      && !local.shared.contains { $0.path == path && SharedLinks.isLinked($0, in: old) }
       && (try? root.status(of: Deployment.shared.utf8 + path)).map { FileStamp($0).identity } != identity
   }
 
   /// Gives one file of a tree a second name, or else moves it.
   func save(_ path: [UInt8], of old: RootedDirectory, named tree: TreeName) throws(FileError) {
-    var place = Array("\(Self.directory)\(tree)/".utf8) + path
+    try save(path, of: old, in: "\(Self.directory)\(tree)/")
+  }
+
+  /// Keeps an entry whose path another tree has claimed, until `returnDisplacedFiles` finds that path free.
+  func displace(_ path: [UInt8], of old: RootedDirectory, named tree: TreeName) throws(FileError) {
+    defer { old.forget() }
+    try save(path, of: old, in: "\(Self.displaced)\(tree)/")
+  }
+
+  /// Moves the displaced entries back whose paths a tree lacks. The latest one for each path wins.
+  /// - Parameter wasClaimed: whether the version before that tree had a path.
+  /// - Returns: their paths.
+  func returnDisplacedFiles(to tree: RootedDirectory, where wasClaimed: ([UInt8]) -> Bool) -> [[UInt8]] {
+    var returned: [[UInt8]] = []
+    for folder in displacedFolders.reversed() {
+      let count = returned.count
+      var waiting = [folder]
+      while let directory = waiting.popLast() {
+        for (place, _) in (try? root.entries(in: directory)) ?? [] {
+          let path = Array(place.dropFirst(folder.count))
+          if let occupant = try? tree.status(of: path) {
+            if occupant.isDirectory, DirectoryKey.isDirectory(path) { waiting.append(place) }
+          } else if wasClaimed(path), let (source, name) = try? root.parent(of: place),
+            let target = try? tree.parent(of: path).directory,
+            withCString(name, { renameat(source.descriptor, $0, target.descriptor, $0) }) == 0
+          {
+            returned.append(path)
+          }
+        }
+      }
+      // This removes only the empty directories.
+      if returned.count > count { try? root.removeTree(folder, sparing: { _ in true }) }
+    }
+    return returned
+  }
+
+  private func save(_ path: [UInt8], of old: RootedDirectory, in folder: String) throws(FileError) {
+    var place = Array(folder.utf8) + path
     // A tree that has been live twice may have had two files under one name.
     if !DirectoryKey.isDirectory(path), let taken = try? root.status(of: place),
       let inode = try? old.status(of: path).st_ino, taken.st_ino != inode
     {
       place += ".\(inode)".utf8
     }
-    let slashes: [Int] = place.indices.dropLast().filter { place[$0] == UInt8(ascii: "/") }
-    try root.makeDirectories(slashes.map { Array(place[...$0]) }, mode: 0o700)
+    // The folder restricts access. A directory within it may return to a tree.
+    let parents = BytePath(place).parents
+    try root.makeDirectories(parents.filter { $0.count <= folder.utf8.count }, mode: 0o700)
+    try root.makeDirectories(parents.filter { $0.count > folder.utf8.count }, mode: 0o755)
     let (from, name) = try old.parent(of: path)
     let (to, newName) = try root.parent(of: place)
     let isSaved: Bool = withCString(name) { name in

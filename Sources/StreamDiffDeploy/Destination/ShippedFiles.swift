@@ -36,16 +36,17 @@ final class ShippedFiles: Sendable {
 
   /// Whether the next tree must not get an entry of this one.
   func staysBehind(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
-    local.isDisposable(path) || isGenerated(path) || isAdded(path, in: tree)
+    local.isDisposable(path) && local.contains(path) || isGenerated(path) || isAdded(path, in: tree)
   }
 
-  /// Whether a program has added this entry, and no flag passes it on to the next tree.
+  /// Whether a program has added this entry, and the next tree is not built with it.
   func isAdded(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
     if local.isShared(path) {
       return !local.shared.contains { $0.path == path && SharedLinks.isLinked($0, in: tree) }
     }
     guard lacks(path), !local.contains(path) else { return false }
-    if DirectoryKey.isDirectory(path) { return !leadsToLocalPath(path, in: tree) }
+    if DirectoryKey.isDirectory(path) { return !local.leadsToLocalPath(path, in: tree) }
+    if local.discards(path) { return true }
     // A socket or a pipe holds no data, and keeps working under a second name.
     let type = (try? tree.status(of: path)).map { $0.st_mode & S_IFMT }
     return type != S_IFSOCK && type != S_IFIFO
@@ -85,19 +86,7 @@ final class ShippedFiles: Sendable {
     (try? open()?.status(of: path))?.st_ino == status.st_ino
   }
 
-  private func leadsToLocalPath(_ directory: [UInt8], in tree: RootedDirectory) -> Bool {
-    if local.shared.contains(where: { $0.path.starts(with: directory) }) { return true }
-    var waiting = local.hasKept ? [directory] : []
-    while let next = waiting.popLast() {
-      for (path, _) in (try? tree.entries(in: next)) ?? [] where !local.isDisposable(path) {
-        if local.isKept(path) { return true }
-        if DirectoryKey.isDirectory(path) { waiting.append(path) }
-      }
-    }
-    return false
-  }
-
-  private static func hasSetID(_ status: stat) -> Bool {
+  static func hasSetID(_ status: stat) -> Bool {
     status.st_mode & S_IFMT == S_IFREG && status.st_mode & (S_ISUID | S_ISGID) != 0
   }
 

@@ -38,7 +38,7 @@ struct TreeLinker {
 
   /// - Parameters:
   ///   - target: an empty directory on the file system of `current`.
-  ///   - requiresKept: whether no excluded path may be omitted. Disposable paths always are.
+  ///   - requiresKept: whether no excluded path may be omitted.
   ///   - shipped: those of `current`.
   ///   - base: supplies the keyspace's files, so that only the excluded ones come from `current`. With `copies`, small files
   ///     that differ get a new modification time, since an HTTP cache would take an older one for unchanged.

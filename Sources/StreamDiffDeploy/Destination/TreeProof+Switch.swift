@@ -6,8 +6,19 @@ extension TreeProof {
   /// The seal of the tree as it is, for a version whose number may be new.
   func listing(as target: TreeSeal) -> TreeSeal { target.listing(seal.isArchive ? sealed : [top] + sealed) }
 
-  func removeDisposablePaths(in deployment: Deployment, _ local: LocalPaths) throws(FileError) {
+  /// - Parameter isForCheck: whether `--check` will run, which must neither find its old output nor reach the live tree's files.
+  ///   Otherwise the `Handover` replaces those, since a process may still use them.
+  func removeStalePaths(in deployment: Deployment, isForCheck: Bool, _ local: LocalPaths) throws(FileError) {
     let tree = try open(name, in: deployment)
+    let record = isForCheck ? CarryRecord() : CarryRecord(of: name, at: deployment.path)
+    for path in stale.reversed() {
+      if DirectoryKey.isDirectory(path) {
+        // It stays if it still has entries.
+        if (try? tree.names(in: path))?.isEmpty == true { try tree.removeTree(path) }
+      } else if [record.linked, record.built, record.moved].allSatisfy({ $0[path] == nil }) {
+        try tree.removeTree(path)
+      }
+    }
     var waiting = excluded
     while var path = waiting.popLast() {
       if !DirectoryKey.isDirectory(path), try tree.status(of: path).st_mode & S_IFMT == S_IFDIR {

@@ -1,14 +1,14 @@
 import Glibc
 import StreamDiffCore
 
-/// Shows in one walk that a kept tree has its version and nothing else, so that a rollback can switch to the tree itself.
+/// Shows in one walk that a kept tree has its version and no data of its own, so that a rollback can switch to the tree itself.
 ///
 /// The seal says what each file must hold, but its sizes and times prove nothing. A file counts only if the scan cache or the
 /// `FormerFiles` have its whole stamp, which includes the change time. Any other file is read.
 ///
 /// At the switch, the tree keeps its name, so after a revert only the seal and `STREAMDIFF_VERSION` have the new
 /// number. `--check` runs under that name, where a program from the tree's last turn may still be running. If anything
-/// but bytecode and empty SQLite logs was edited or added, the pull links a new tree from the kept one instead, and
+/// else was edited or added, the pull links a new tree from the kept one instead, and
 /// fetches the edited files.
 struct TreeProof: Sendable {
   enum Finding: Sendable {
@@ -26,6 +26,7 @@ struct TreeProof: Sendable {
     /// The files that are missing, or known to differ without a read.
     var changed: [[UInt8]] = []
     var excluded: [[UInt8]] = []
+    var stale: [[UInt8]] = []
     var isDoubtful: Bool = false
   }
 
@@ -48,6 +49,8 @@ struct TreeProof: Sendable {
   let unsynced: Set<[UInt8]>
   /// The top-most paths that belong to the application.
   let excluded: [[UInt8]]
+  /// The added entries that are `ExpendableFiles` or in the `CarryRecord`, and the directories above them, in key order.
+  let stale: [[UInt8]]
   /// The content of the scan cache, which is usually that of the current tree.
   let currentScan: CachedScan?
 
@@ -62,7 +65,8 @@ struct TreeProof: Sendable {
     let walked = await FileThreads.run { () -> (TreeSeal, SealedEntry, Listing)? in
       guard let seal = TreeSeal(of: name, at: deployment.path), let sealed = seal.sortedEntries,
         let top = sealed.first, top.path.isEmpty,
-        let listing = try? list(place, sealed, isArchive: seal.isArchive, local)
+        let listing = try? list(
+          place, sealed, CarryRecord(of: name, at: deployment.path), isArchive: seal.isArchive, local)
       else { return nil }
       return (seal, top, listing)
     }
@@ -90,7 +94,9 @@ struct TreeProof: Sendable {
       guard !listing.isDoubtful, !seal.isArchive || DirectoryContent(entries).tree.root == seal.root else {
         return .doubtful
       }
-      let difference = TreeDifference(of: own, beside: Deployment.basePath(in: deployment.path), local)
+      let difference = TreeDifference(
+        of: own, directories: Set(sealed.filter(\.isDirectory).map(\.path)), inDeploymentAt: deployment.path,
+        local)
       let formerStamps = Set(known.former.compactMap(\.stamp))
       let unsynced = entries.filter { entry in
         guard entry.kind == .file, difference.changed.contains(entry.path) else { return false }
@@ -99,7 +105,8 @@ struct TreeProof: Sendable {
       return .proven(
         TreeProof(
           name: name, seal: seal, entries: entries, sealed: sealed, top: top, difference: difference,
-          unsynced: Set(unsynced.map(\.path)), excluded: listing.excluded, currentScan: known.scan))
+          unsynced: Set(unsynced.map(\.path)), excluded: listing.excluded, stale: listing.stale,
+          currentScan: known.scan))
     }
   }
 
@@ -129,7 +136,9 @@ struct TreeProof: Sendable {
 
   /// Walks the tree, and pairs its entries with those of the seal. Blocks.
   /// - Returns: `nil` in doubt.
-  private static func list(_ place: String, _ sealed: [SealedEntry], isArchive: Bool, _ local: LocalPaths)
+  private static func list(
+    _ place: String, _ sealed: [SealedEntry], _ record: CarryRecord, isArchive: Bool, _ local: LocalPaths
+  )
     throws
     -> Listing?
   {
@@ -169,10 +178,27 @@ struct TreeProof: Sendable {
       } else if !PythonCache.contains(found.path), !logs.holdsNoData(found.path),
         !excluded.hasPath(below: found.path)
       {
-        listing.isDoubtful = true
+        listing.stale.append(found.path)
       }
     }
     passMissingEntries(before: nil)
+    if !holdsNoData(listing.stale, in: tree, sealed, record, local) { listing.isDoubtful = true }
     return listing
+  }
+
+  /// - Parameter added: in key order, so the entries of a directory follow it.
+  private static func holdsNoData(
+    _ added: [[UInt8]], in tree: RootedDirectory, _ sealed: [SealedEntry], _ record: CarryRecord,
+    _ local: LocalPaths
+  ) -> Bool {
+    guard !added.isEmpty else { return true }
+    let expendable = ExpendableFiles(
+      among: added, in: tree, shipped: Set(sealed.filter(\.isDirectory).map(\.path)), local)
+    return zip(added, added.dropFirst() + [[]]).allSatisfy { path, next in
+      guard let status = try? tree.status(of: path) else { return false }
+      return status.isDirectory && next.starts(with: path) || record.isLinked(path, status)
+        || record.isBuilt(path, status)
+        || expendable.contains(path, status, isAdded: true, in: tree)
+    }
   }
 }

@@ -35,6 +35,9 @@ struct TreeSeal: Sendable {
   var version: UInt64? { offer.content.version > 0 ? offer.content.version : nil }
   /// Whether it can tell of each single file whether its content or mode has changed.
   var isComplete: Bool { !hasFirstFormat && decoded.allSatisfy { $0.isDirectory || $0.digest != 0 } }
+  /// See `LiveFiles.canCarry`. The first format lists no directories.
+  var allowsCarrying: Bool { !isArchive && !hasFirstFormat }
+  var byteCount: Int { files.count }
   /// `nil` if it is unknown.
   var topMode: UInt16? {
     var reader = LittleEndianReader(hasFirstFormat ? [] : files)
@@ -116,16 +119,18 @@ struct TreeSeal: Sendable {
     files = Array(reader.take(reader.remaining) ?? [])
   }
 
-  /// Blocks. A failure costs only time, because a tree without a seal is read instead.
-  func save(for tree: TreeName, at path: String, isDurable: Bool = false) {
+  /// Blocks.
+  /// - Returns: `false` if it has failed. A pull reads a tree without a seal, and carries no files out of it.
+  @discardableResult
+  func save(for tree: TreeName, at path: String, isDurable: Bool = false) -> Bool {
     let flags: [UInt8] = [offer.isPartial ? 1 : 0, isArchive ? 1 : 0]
     precondition(!hasFirstFormat, "a seal of the first format is only read")
     var bytes = Array(
       [Self.magic, offer.content.encode(), flags, root.bytes, (publisher ?? "").encodedText].joined())
     bytes.append(littleEndian: UInt32(fileCount))
     bytes += files
-    try? Self.directory(at: path).write(
-      ChecksumPlace.last.adding(to: bytes), as: tree.digest, isDurable: isDurable)
+    let file = ChecksumPlace.last.adding(to: bytes)
+    return (try? Self.directory(at: path).write(file, as: tree.digest, isDurable: isDurable)) != nil
   }
 
   /// Removes the seals of all other trees. Blocks.

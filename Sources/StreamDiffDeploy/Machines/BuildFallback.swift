@@ -2,7 +2,7 @@ import StreamDiffCore
 
 /// What one round tries when it cannot build its target, usually because the disk is full.
 ///
-///     build ─▶ reuseKeptTree ─▶ reuseEditedTree ─▶ freeSpace ─▶ wait for space, or hold
+///     build ─▶ reuseKeptTree ─▶ reuseEditedTree ─▶ freeSpace ─▶ wait for space
 ///       ▲──────────────────────────────────────────────┘
 ///
 /// An operator's rollback thereby takes the same steps as the way back from a failed `--exec`.
@@ -59,13 +59,8 @@ struct BuildFallback: Sendable {
   }
 
   /// Ends the round. Only a follower can wait for space.
-  func giveUp(
-    _ target: SourceOffer?, after event: DeploymentEvent, _ retries: inout RetrySchedule, now: Duration
-  ) -> RoundOutcome {
+  func giveUp(_ target: SourceOffer?, _ retries: inout RetrySchedule, now: Duration) -> RoundOutcome {
     guard let (cause, detail, free) = failure else { preconditionFailure("no build has failed") }
-    if let target, case .heldForSpace(let text) = event {
-      return retries.waitForSpace(for: target, at: .held, text, free: free, now: now)
-    }
     guard cause == .diskFull, retries.mode == .following, let target else {
       return retries.fail(target?.content, in: .other, for: cause, detail)
     }

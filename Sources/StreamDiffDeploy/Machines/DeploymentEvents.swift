@@ -43,8 +43,6 @@ package enum DeploymentEvent: Sendable {
   /// There is no such kept tree, or the current one gets no spare copy.
   case treeUnusable
   case nothingFreed
-  /// Data of the application takes the space. The text names the paths and the remedy.
-  case heldForSpace(String)
   case done
   case failed(FailureCause, String, freeBytes: UInt64)
 }
@@ -84,7 +82,7 @@ package enum DeploymentAction: Hashable, Sendable {
   case reuseKeptTree
   /// Take a kept tree of the target although it was edited. This is the last resort of a rollback.
   case reuseEditedTree
-  /// Delete what `SetAsideBudget` allows for the target. Answer `done` only if that is anything.
+  /// Delete what the `HoldLifts` of the target name. Answer `done` only if that is anything.
   case freeSpace
   case check
   case delay(Duration)

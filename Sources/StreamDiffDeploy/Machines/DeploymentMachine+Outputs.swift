@@ -31,6 +31,9 @@ extension DeploymentMachine {
     settings.recovers && live.current.map(source.allowsReturn) == true && target.hasEarlierTree(than: live)
   }
 
+  /// Whether edits of the live tree must stay, because nobody has asked for a version or a repair. One may be an emergency fix.
+  package var keepsEdits: Bool { settings.follows && !target.isRetried && live.content == target.content }
+
   /// The tree that `DEST/.streamdiff-previous` must name from the switch that `action` asks for; `nil` to remove that link.
   package var previousTreeAfterSwitch: String? { action == .switchTree ? target.previousTree(live) : nil }
 

@@ -150,7 +150,8 @@ package struct DeploymentMachine: PullMachine {
     fallback = BuildFallback()
     delay.beginRound()
     turns.hasAwaitedTurn = false
-    if retries.beginRound() { activation.live.forgetFailures() }
+    target.isRetried = retries.beginRound()
+    if target.isRetried { activation.live.forgetFailures() }
     activation.live.trackHealth(hasExecuted: false, now: now)
     if let reason = rules.trialFailure {
       action = activation.failTrial(reason, channel: channel, &retries, now: now)
@@ -392,7 +393,7 @@ package struct DeploymentMachine: PullMachine {
 
   private mutating func triedWithoutBuild(_ event: Event, _ now: Duration) -> Action {
     if let next = fallback.next(after: action, event, isReturning: isReturning) { return next }
-    return .finish(fallback.giveUp(target.offer, after: event, &retries, now: now))
+    return .finish(fallback.giveUp(target.offer, &retries, now: now))
   }
 
   private mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {

@@ -15,7 +15,7 @@ struct TreeFindings: Sendable {
     switch audit {
     case .intact(let other): return (other ?? own, nil)
     case .edited(let edits, let other):
-      let problem = "files in \(link) were edited or removed (\(edits.advice))"
+      let problem = "files in \(link) were edited or removed (\(edits.advice)); `rollout retry` repairs them"
       return (other ?? own, .drift(problem, at: other ?? own))
     case .gone: return (nil, .drift("\(link) or its tree is gone", at: own))
     }

@@ -8,6 +8,8 @@ package struct RoundTarget: Sendable {
   var isOvertaken: Bool = false
   /// Whether the target was a rollout's candidate when the round resolved it.
   var isCandidate: Bool = false
+  /// Whether an operator has asked for this round.
+  var isRetried: Bool = false
   /// Whether the running version has its number from another history than the target, so that the two have no order.
   package var isRenumbered: Bool = false
   /// How the tag came to its version; `nil` if the follower has watched it get there.

@@ -9,7 +9,7 @@ struct DeployedContent: ReplacedTree {
   let local: LocalPaths
   let keyspace: KeyspaceName
   let client: any PullClient
-  /// Leaves out the application's files, which `FileHold` judges instead.
+  /// Leaves out the application's files, which a switch carries.
   let screen: ScanCache.Screen
   /// Whether a version from the tree's own publisher passes the guard.
   var trustsPublisher: Bool = true

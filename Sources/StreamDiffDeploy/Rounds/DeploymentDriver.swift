@@ -186,8 +186,7 @@ final class DeploymentDriver: RoundDriver {
     if cause == .refusal, !machine.settings.isUnattended {
       return ClientFailure(.refused, message, reason: .historyLost)
     }
-    let isHeldForSpace = cause == .diskFull && !machine.settings.follows
-    return ClientFailure(isHeldForSpace ? .refused : .failed, message).caused(by: cause)
+    return ClientFailure(.failed, message).caused(by: cause)
   }
 
   // MARK: Attempts that die
@@ -257,11 +256,7 @@ final class DeploymentDriver: RoundDriver {
     guard !job.options.isDryRun, let audit = audit.withLock({ $0 }), let current = machine.live.current else {
       return try await waitForCancellation()
     }
-    try await audit.run(expecting: current) { found in
-      let before = machine.drift
-      note(.audit(found))
-      if let drift = machine.drift, drift != before { observer.warn(drift.message) }
-    }
+    try await audit.run(expecting: current) { note(audit: $0) }
   }
 
   /// Returns when another pull has changed DEST, or a full disk has gained space. No event reports the latter.

@@ -13,7 +13,7 @@ public struct DeploymentOptions: Sendable {
   package var health: HealthCheck?
   /// Files and directories that live in `shared` beside the trees. Each tree links to them.
   public var shared: [String] = []
-  /// Glob patterns of caches, which are neither compared nor carried over to the next tree.
+  /// Glob patterns of files that the application adds, and that stay behind at a switch. They match no file of a version.
   public var disposable: [String] = []
   /// If `activate` fails, returns to the content for which it last succeeded, and stays there until the target changes.
   public var rollsBackOnFailure = false

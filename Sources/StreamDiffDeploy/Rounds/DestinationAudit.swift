@@ -5,7 +5,7 @@ import Synchronization
 /// Checks between the rounds of a follower that DEST still holds what its report says.
 ///
 /// It notices a missing tree within a second, and an edited file within 4 minutes, but only by its size, time or mode.
-/// The machine repairs the tree at its next version or restart.
+/// The machine repairs the tree at its next version, or at an operator's retry.
 final class DestinationAudit: Sendable {
   /// The pause after a round or a finding.
   private static let shortestPause: Duration = .seconds(1)

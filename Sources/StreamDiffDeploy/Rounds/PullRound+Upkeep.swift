@@ -13,7 +13,7 @@ extension PullRound {
     defer { deployment.interruption.withLock { $0 = nil } }
     deployment.deferRenewal()
     try await trees.prune(in: deployment, previous: previous, preserving: machine.site.record.preserved)
-    if !deployment.isInterrupted { await surveyAfterPruning(trees) }
+    if !deployment.isInterrupted { await surveyDatabases() }
   }
 
   func linkSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {

@@ -8,30 +8,20 @@ extension PullRound {
     try await trees.checkPatterns()
   }
 
-  /// A follower may not reach its first pruning for a long time, for example after a failed version.
+  /// Fills the report of a follower, whose first switch may be far off.
   func surveyAtStart() async {
-    guard machine.settings.follows, machine.warnings.found == nil else { return }
-    note(await trees.survey.run())
-    await surveySpace()
+    guard machine.settings.follows, !machine.warnings.knowsApplicationFiles else { return }
+    let files = try? await trees.liveFiles(before: nil)
+    driver.note(finding: .carried(TopMostPaths.of(files?.added ?? []), leaving: []))
+    await surveyDatabases()
   }
 
-  /// A publisher stops waiting at the first report of the new version, which comes before the pruning.
-  func surveyAfterSwitch() async {
-    guard machine.settings.follows, let formerTree else { return }
-    note(await trees.survey.run(only: machine.warnings.found == [] ? formerTree : nil))
-  }
-
-  func surveyAfterPruning(_ trees: TreeSwitcher) async {
-    // Without a command, the survey after the switch has only just ended.
-    let isFormerClean = machine.settings.follows && !machine.settings.hasExec && machine.warnings.found == []
-    note(await trees.survey.run(except: isFormerClean ? formerTree : nil))
-    await surveySpace()
-  }
-
-  private func surveySpace() async {
-    let low = await trees.survey.lowSpace()
-    if let low, low != machine.warnings.lowSpace { driver.observer.warn(low.text(on: "this machine")) }
-    driver.note(.warning(.lowSpace(low)))
+  /// A publisher stops waiting at the first report of the new version, so this runs after the switch, and again after the pruning.
+  func surveyDatabases() async {
+    let found = await FileThreads.run {
+      try? FilesInUse(in: Deployment.basePath(in: trees.path), trees.local).databases
+    }
+    driver.note(finding: .excludedDatabases(found ?? []))
   }
 
   /// Creates the directories that the version has at shared paths, and reports the files there. A failure is only a warning.
@@ -50,26 +40,29 @@ extension PullRound {
       if let failure = await FileThreads.run({ hidden.createDirectories(in: trees.path) }) {
         driver.observer.warn("warning: cannot create a directory of the version in a shared path: \(failure)")
       }
-      let before = machine.warnings.hiddenFiles
-      driver.note(
-        .warning(.hidden(hidden.files, fingerprint: hidden.fingerprint, root: reader.content?.root)))
-      if let warning = machine.warnings.hiddenFiles, warning != before {
-        driver.observer.warn(warning.text(on: "this machine"))
-      }
+      driver.note(finding: .hidden(hidden.files, fingerprint: hidden.fingerprint, root: reader.content?.root))
     } catch {
       guard !Task.isCancelled else { return }
       driver.observer.warn(
         "warning: cannot list what the version has at the shared paths: \(ClientFailure(error).detail)")
     }
   }
+}
 
-  func note(_ found: [MachineWarning]) {
-    // A survey that was cancelled is incomplete.
-    guard !Task.isCancelled else { return }
-    let known = machine.warnings.found ?? []
-    for warning in found where !known.contains(warning) {
-      driver.observer.warn(warning.text(on: "this machine"))
+extension DeploymentDriver {
+  /// Also logs each warning that is new.
+  func note(finding: DestinationWarnings.Finding) {
+    let known = machine.warnings.all
+    note(.warning(finding))
+    for warning in machine.warnings.all where !known.contains(warning) && warning.kind != .applicationFiles {
+      observer.warn(warning.text(on: "this machine"))
     }
-    driver.note(.warning(.survey(found)))
+  }
+
+  /// Also logs a drift that is new.
+  func note(audit: SiteAudit) {
+    let known = machine.drift
+    note(.audit(audit))
+    if let drift = machine.drift, drift != known { observer.warn(drift.message) }
   }
 }

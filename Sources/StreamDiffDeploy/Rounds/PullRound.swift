@@ -23,8 +23,10 @@ struct PullRound: Sendable {
   private var excludedFiles: ExcludedFiles?
   private var hasResumedSwitch: Bool = false
   private var hasSwitched: Bool = false
-  /// The tree that was live before the round's latest switch.
-  private(set) var formerTree: TreeName?
+  /// The tree that the round's latest switch has left, until `carryLateFiles` has looked at it.
+  private var formerTree: TreeName?
+  /// What the build has found edited in the live tree, and has not repaired.
+  private var keptEdits: TreeEdits?
   private(set) var pulled: PullResult?
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
@@ -34,7 +36,7 @@ struct PullRound: Sendable {
     deploying.shared += await FileThreads.run { SharedLinks.remembered(at: driver.site.path) }
     run.options.layout = deploying
     var trees = try TreeSwitcher(driver.job.destination, run.options, deploying, driver.observer)
-    trees.onDeletion = { driver.note(.warning(.deleted($0))) }
+    trees.onFinding = { driver.note(finding: $0) }
     self.driver = driver
     self.trees = trees
     source = SourceRound(driver.job, run)
@@ -138,6 +140,7 @@ struct PullRound: Sendable {
     let machine = machine
     var trees = trees
     trees.goesBack = machine.isReturning
+    trees.keepsEdits = machine.keepsEdits
     if machine.live.isRunning(machine.target.content) { trees.arrival = .repair }
     if machine.target.isKnown(to: machine.live) { trees.arrival = .known }
     if !hasMissedWithdrawal || machine.target.isRenumbered {
@@ -165,6 +168,8 @@ struct PullRound: Sendable {
     if case .build = action, let root, let version = await self.trees.keptVersion(of: root, in: deployment) {
       driver.note(.keptTree(version))
     }
+    if let edits = keptEdits.take() { driver.note(audit: .edited(edits, other: nil)) }
+    if action.goesBack { await carryLateFiles(in: deployment) }
     let isRenumbered = machine.target.isRenumbered
     source.reader?.isRenumbered = isRenumbered
     let trees = informedTrees
@@ -178,7 +183,8 @@ struct PullRound: Sendable {
       return try await build(trees, in: deployment)
     case (.reuseKeptTree, _): return await reuseKeptTree(trees, allowsEdits: false, in: deployment)
     case (.reuseEditedTree, _): return await reuseKeptTree(trees, allowsEdits: true, in: deployment)
-    case (.freeSpace, _): return try await freeSpace(trees, in: deployment)
+    case (.freeSpace, _):
+      return try await building(trees) { try await $0.makeRoom(in: deployment) } ? .done : .nothingFreed
     case (.check, let seal?):
       let kept = proven?.proof.name ?? reused?.tree
       if kept == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
@@ -227,6 +233,7 @@ struct PullRound: Sendable {
       return back.event
     case (.prune(let previous), _):
       if !hasSwitched { await FileThreads.run { deployment.removeStalePreviousLink() } }
+      await carryLateFiles(in: deployment)
       try await prune(trees, previous: previous.flatMap { TreeName($0.utf8) }, in: deployment)
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
@@ -260,7 +267,9 @@ struct PullRound: Sendable {
     proven = built.proven
     seal = built.isNew && proven == nil ? try await trees.completeNext(verified, in: deployment) : verified
     if !built.isNew {
-      try await trees.keepCurrent(verified, except: built.generated, in: deployment)
+      keptEdits = built.edits
+      try await trees.keepCurrent(
+        verified, except: built.generated, isEdited: built.edits != nil, in: deployment)
     }
     // A version that differs only at shared paths needs no new tree.
     await provideShared(
@@ -291,15 +300,6 @@ struct PullRound: Sendable {
     return .built(isNew: true)
   }
 
-  private func freeSpace(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
-    let bytes = machine.offer?.bytes ?? 0
-    switch try await building(trees, { try await $0.makeRoom(forBytes: bytes, in: deployment) }) {
-    case .freed: return .done
-    case .nothingFreed: return .nothingFreed
-    case .held(let message): return .heldForSpace(message)
-    }
-  }
-
   private mutating func switchTo(_ next: TreeSeal, _ trees: TreeSwitcher, in deployment: Deployment)
     async throws -> Event
   {
@@ -317,7 +317,7 @@ struct PullRound: Sendable {
     } else {
       noteSwitch()
       // With a command, the survey runs beside it.
-      if !machine.settings.hasExec { await surveyAfterSwitch() }
+      if !machine.settings.hasExec { await surveyDatabases() }
     }
     return event
   }
@@ -325,6 +325,14 @@ struct PullRound: Sendable {
   private mutating func noteSwitch() {
     hasSwitched = true
     formerTree = machine.live.current.flatMap { TreeName($0.name.utf8) }
+  }
+
+  /// Looks at the latest tree before the live one, in which the old process has run until `--exec`.
+  private mutating func carryLateFiles(in deployment: Deployment) async {
+    let latest = await FileThreads.run { try? deployment.deployedTrees().first { $0 != deployment.current } }
+    guard let tree = formerTree ?? latest else { return }
+    let isFirstLook = formerTree.take() != nil
+    await trees.carryLateFiles(of: tree, isFirstLook: isFirstLook, in: deployment)
   }
 
   private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
@@ -375,7 +383,7 @@ struct PullRound: Sendable {
       driver.observer.warn("\(failure); running --exec for the live tree again")
     }
     let round = self
-    async let survey: Void = round.surveyAfterSwitch()
+    async let survey: Void = round.surveyDatabases()
     let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
     let end = try await run(driver.serviceStart, named: flags, on: tree)
     if case .done = end, !machine.live.isOnTrial {

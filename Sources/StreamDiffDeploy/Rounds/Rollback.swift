@@ -24,9 +24,11 @@ struct Rollback {
   }
 
   func take(_ way: WayBack) async throws -> Outcome {
+    var unchecked = self
+    unchecked.trees.hasCheck = false
     var seal: TreeSeal?
     let event = try await trees.handingOverDatabases(in: deployment) {
-      let outcome = try await attempt(way)
+      let outcome = try await unchecked.attempt(way)
       seal = outcome.seal
       return outcome.event
     }

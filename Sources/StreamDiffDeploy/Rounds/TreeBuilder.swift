@@ -14,6 +14,8 @@ struct TreeBuilder {
     var isNew: Bool = true
     /// The files of such a tree that Python or a reader of a SQLite database has added or rewritten.
     var generated: Set<[UInt8]> = []
+    /// The edits of such a tree that stay; see `DeploymentMachine.keepsEdits`.
+    var edits: TreeEdits?
     /// The kept tree that stands in for the next one.
     var proven: ProvenTree?
   }
@@ -99,8 +101,6 @@ struct TreeBuilder {
     let kept = try await FileThreads.run { try deployment.deployedTrees() }.filter {
       $0 != current && $0.matches(root)
     }
-    // A switch to a kept tree does not look at the live one again.
-    if !kept.isEmpty { try await trees.checkLiveFiles(for: incoming, before: nil) }
     if !needsNewTree, let name = kept.first, let build = try await take(name, of: root, in: deployment) {
       return build
     }
@@ -123,13 +123,28 @@ struct TreeBuilder {
       isNew = !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0
     }
     // The switch checks this too. A held machine should not run --check, or wait for its turn again.
-    if isNew, isContinued || trees.hasCheck, !result.hasSkippedFiles {
+    if isNew, !trees.isReturn, isContinued || trees.hasCheck, !result.hasSkippedFiles {
       try await trees.checkLiveFiles(for: incoming, before: deployment.nextPath)
+    }
+    // The switch obeys the `delete` lines.
+    let holdsFile = ExcludeFile.holdsFile
+    let isPresent = await FileThreads.run { PathText.exists("\(deployment.nextPath)/\(holdsFile)") }
+    if isNew, current != nil, isPresent || local.contains(Array(holdsFile.utf8)) {
+      _ = try? await incoming.lifts()
     }
     return Build(result: result, isNew: isNew)
   }
 
-  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from `Build.generated` and added files.
+  /// Obeys the `delete` lines of a version that does not fit.
+  /// - Returns: whether it has deleted anything.
+  func makeRoom(in deployment: Deployment) async throws -> Bool {
+    guard !trees.isReturn, let lifts = try? await IncomingVersion(of: keyspace, from: client).lifts() else {
+      return false
+    }
+    return await trees.deleteFiles(namedBy: lifts, in: deployment)
+  }
+
+  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from added files and what `Build` lists.
   private func confirm(_ current: TreeName, in deployment: Deployment) async throws -> Build? {
     let screen = options.cache.readsEverything ? nil : trees.screen(of: current)
     var result = try await pull(to: deployment.path(of: current), isDryRun: true, through: screen)
@@ -141,17 +156,25 @@ struct TreeBuilder {
     }
     let isEqual =
       bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
-    guard isEqual, current.matches(result.summary.root) else { return nil }
-    let inspection = await FileThreads.run {
-      TreeSeal(of: current, at: path).flatMap { TreeInspection(of: deployment.path(of: current), $0, local) }
+    let keepsEdits = trees.keepsEdits && !options.cache.readsEverything
+    let isIntact = isEqual && current.matches(result.summary.root)
+    guard isIntact || keepsEdits else { return nil }
+    let place = deployment.path(of: current)
+    var inspection: TreeInspection?
+    if let seal = await FileThreads.run({ TreeSeal(of: current, at: path) }) {
+      inspection =
+        isIntact
+        ? await FileThreads.run { TreeInspection(of: place, seal, local) }
+        : await TreeInspection.reading(place, named: current, seal, local)
     }
     guard inspection?.hasHiddenModes != true else { return nil }
+    let edits = keepsEdits ? inspection?.edits : nil
     // Only the seal tells whether a log that is now empty was shipped with data.
-    if generated != bytecode, inspection?.edits != nil { return nil }
+    guard edits != nil || isIntact && (generated == bytecode || inspection?.edits == nil) else { return nil }
     await FileThreads.run { SavedPatch(in: Deployment.statePath(in: path)).remove() }
     result.isDryRun = false
     if !generated.isEmpty { result.forgetChanges() }
-    return Build(result: result, isNew: false, generated: generated)
+    return Build(result: result, isNew: false, generated: generated, edits: edits)
   }
 
   /// Pulls the content of an edited tree into the next one, or of a missing tree into a copy of the current one.
@@ -189,13 +212,6 @@ struct TreeBuilder {
     return outcome
   }
 
-  /// Finds what a pull would change in a deployed tree, apart from the application's files.
-  func compare(with tree: TreeName) async throws -> PullResult {
-    try await pull(
-      to: Deployment.path(of: tree.description, in: path), isDryRun: true, replacing: content(of: tree),
-      through: trees.screen(of: tree))
-  }
-
   func preview() async throws -> PullResult {
     try await checkKeyspace()
     if let claim = run.claim, Deployment.exists(at: path) {
@@ -214,8 +230,7 @@ struct TreeBuilder {
       try await FileThreads.run { try trees.checkSharedLinks(incoming.knownLifts) }
       guard !result.changes.isEmpty else { return result }
       try await trees.checkFilesInUse(warns: true, for: incoming)
-      let written = Set(result.changes.filter { !$0.isDeletion }.map(\.path))
-      try await trees.checkLiveFiles(for: incoming, before: nil, writing: written)
+      try await trees.checkLiveFiles(for: incoming, before: nil)
     } catch  where ClientFailure(error).kind == .refused {
       result.refusal = ClientFailure(error)
     }

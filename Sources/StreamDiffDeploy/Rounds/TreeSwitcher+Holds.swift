@@ -3,36 +3,23 @@ import StreamDiffCore
 
 /// Keeps the current tree if a switch would take the application's data. `FileHold` decides.
 extension TreeSwitcher {
-  private var isReturn: Bool { goesBack || arrival == .known }
+  var isReturn: Bool { goesBack || arrival == .known }
 
-  /// - Parameters:
-  ///   - next: the tree that will replace the live one; `nil` if there is none yet.
-  ///   - planned: the paths that a dry run would write.
-  func checkLiveFiles(
-    for incoming: IncomingVersion?, before next: String?, writing planned: Set<[UInt8]> = []
-  ) async throws {
-    guard !isReturn, let incoming, let live = await FileThreads.run({ Deployment.baseTree(at: path) }) else {
+  /// - Parameter next: see `liveFiles`.
+  @discardableResult
+  func checkLiveFiles(for incoming: IncomingVersion?, before next: String?) async throws -> LiveFiles? {
+    let files = try await liveFiles(before: next)
+    try await hold(for: incoming) { files?.hold($0) }
+    return files
+  }
+
+  /// Reads the publisher's lines only if the switch would be held without them.
+  func hold(for incoming: IncomingVersion?, _ find: (HoldLifts) -> FileHold?) async throws {
+    guard !isReturn, find(HoldLifts()) != nil, let hold = find(try await incoming?.lifts() ?? HoldLifts())
+    else {
       return
     }
-    let place = Deployment.path(of: live.description, in: path)
-    let others = [next].compactMap(\.self)
-    let seal = await FileThreads.run { TreeSeal(of: live, at: path) }
-    // --delete-anyway lifts only the hold for half of the tree.
-    let weighed = isGuarded ? seal : nil
-    var files = await FileThreads.run {
-      LiveFiles(
-        Leftovers(in: place, seal, local, beside: others), in: place, weighed, local, before: next,
-        writing: planned)
-    }
-    // A shipped database may have got only a new time.
-    if files.hasDatabase {
-      let leftovers = try await Leftovers.reading(place, named: live, seal, local, beside: others)
-      files = await FileThreads.run {
-        LiveFiles(leftovers, in: place, weighed, local, before: next, writing: planned)
-      }
-    }
-    guard files.hold(HoldLifts()) != nil, let hold = files.hold(try await incoming.lifts()) else { return }
-    throw held(by: hold)
+    throw held(hold.message(in: PathText.display(PathText.resolved(path) ?? path)))
   }
 
   /// Judges the excluded databases, which a second name can corrupt.
@@ -60,10 +47,7 @@ extension TreeSwitcher {
         "the excluded SQLite database \(database) is in use, and a second tree would corrupt it: "
           + "give --shared \(database) instead of --exclude")
     }
-    if !isReturn, !files.databases.isEmpty {
-      let lifts = try await incoming?.lifts() ?? HoldLifts()
-      if let hold = FileHold(excludedDatabases: files.databases, lifts) { throw held(by: hold) }
-    }
+    try await hold(for: incoming) { FileHold(.excludedDatabase, files.databases, $0) }
     incoming?.databases = .init(movesJournal: !files.activeDatabases.isEmpty, left: files.lockedDatabases)
   }
 
@@ -108,14 +92,14 @@ extension TreeSwitcher {
   /// Blocks.
   func checkSharedLinks(_ lifts: HoldLifts) throws(FileError) {
     guard !isReturn else { return }
-    for entry in local.shared where !lifts.leaves(ApplicationFile(database: entry.path)) {
+    for entry in local.shared where !lifts.leaves(entry.path, isDatabase: true) {
       do throws(FileError) {
         try SharedLinks.check([entry], in: path)
         try SharedLinks.checkPresence(of: entry, in: path)
       } catch {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error
-        let advice = HoldLifts.advice(to: .leave, [HoldLifts.pattern(for: entry.path)])
+        let advice = HoldLifts.advice(toLeave: [HoldLifts.pattern(for: entry.path)])
         error.detail += ". For the publisher: to release without it, \(advice)"
         throw error
       }
@@ -126,12 +110,11 @@ extension TreeSwitcher {
   func checkPatterns() async throws {
     guard !isReturn else { return }
     try await PatternCheck.run(
-      Exclusions(local.patterns), reviewing: local.givenPatterns, in: .path(path), isDeployment: true)
+      Exclusions(local.patterns + local.disposablePatterns), reviewing: local.givenPatterns, in: .path(path),
+      isDeployment: true)
     guard let problem = await FileThreads.run({ SharedLinks.mistake(in: local, at: path) }) else { return }
     throw ClientFailure(.refused, "nothing was changed, because \(problem)")
   }
-
-  func held(by hold: FileHold) -> ClientFailure { held(hold.message(in: PathText.display(path))) }
 
   func held(_ reason: String) -> ClientFailure {
     ClientFailure(.refused, "\(Deployment.currentPath(in: path)) stays as it is, because \(reason)").caused(

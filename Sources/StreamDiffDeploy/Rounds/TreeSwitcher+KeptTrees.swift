@@ -20,7 +20,7 @@ extension TreeSwitcher {
 
   /// Blocks.
   func keptTree(_ inspection: TreeInspection) -> KeptTree? {
-    KeptTree(inspection, beside: Deployment.basePath(in: path), local)
+    KeptTree(inspection, inDeploymentAt: path, local)
   }
 
   /// Makes the next tree from an intact one. No pull follows, so it must get every file.
@@ -46,7 +46,7 @@ extension TreeSwitcher {
         let example = omitted.listed.first.map { ", such as \(printable($0.path)) (\($0.reason))" } ?? ""
         throw held("some files of \(kept.path) cannot be linked\(example)")
       }
-      return listed
+      return try requiringRoom(for: listed)
     }
   }
 
@@ -96,15 +96,23 @@ extension TreeSwitcher {
     }
     let seal = target.listing(entries)
     try await switchInPlace(to: tree, seal, in: deployment)
-    await FileThreads.run { seal.save(for: tree, at: path) }
+    await FileThreads.run { _ = seal.save(for: tree, at: path) }
     return .switched(to: tree.description)
   }
 
   /// See `InPlaceSwitch`.
   func switchInPlace(to tree: TreeName, _ seal: TreeSeal?, in deployment: Deployment) async throws {
     try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
-    try await run(showing: .syncing) {
+    try await FileThreads.run {
       try checkSharedLinks(in: deployment)
+      try? deployment.discardNext()
+      try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).linkShared(into: tree)
+    }
+    // The tree may have files of its own, which nothing tells from the output of a check.
+    var unchecked = self
+    unchecked.hasCheck = false
+    let files = try await checkLiveFiles(for: deployment.incoming, before: deployment.path(of: tree))
+    try await unchecked.handOver(files, to: tree, in: deployment) {
       deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
       try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).run(to: tree, seal)
     }
@@ -113,6 +121,7 @@ extension TreeSwitcher {
   func resumeSwitch(in deployment: Deployment) async {
     await FileThreads.run {
       InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).resume()
+      takeBackFiles(in: deployment)
     }
   }
 }

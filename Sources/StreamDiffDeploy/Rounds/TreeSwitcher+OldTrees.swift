@@ -15,7 +15,6 @@ extension TreeSwitcher {
     try await observer.show(.unmeasured(.removingTrees)) {
       await removeTrees(keeping: keptTrees, previous: previous, preserved: preserved, in: deployment)
       try Task.checkCancellation()
-      if !deployment.isInterrupted { await trimLeftovers(in: deployment) }
     }
     if let previous, preserved.contains(previous.description),
       await FileThreads.run({ deployment.current }) != previous
@@ -29,46 +28,6 @@ extension TreeSwitcher {
         "earlier trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them. "
           + "--disposable is for caches, and --shared for data")
     }
-  }
-
-  /// Deletes the expendable files that exceed their share of the disk.
-  private func trimLeftovers(in deployment: Deployment) async {
-    let found = await FileThreads.run { () -> (SetAsideFiles, [Int])? in
-      let estimate = SetAsideFiles.estimate(in: deployment.root, local) { isExpendable in isExpendable }
-      guard let budget = SetAsideBudget(of: deployment.root), !budget.deletions(among: estimate).isEmpty
-      else {
-        return nil
-      }
-      let stored = SetAsideFiles(expendableIn: deployment.root, local)
-      return (stored, budget.deletions(among: stored.files))
-    }
-    guard let (stored, excess) = found else { return }
-    let reason = "logs and disposable files may take \(SetAsideBudget.percent) % of the disk"
-    await delete(excess, of: stored, in: deployment, because: reason)
-  }
-
-  /// - Returns: whether it has deleted any.
-  @discardableResult
-  func delete(_ indexes: [Int], of stored: SetAsideFiles, in deployment: Deployment, because reason: String)
-    async -> Bool
-  {
-    guard !indexes.isEmpty else { return false }
-    let deleted = await FileThreads.run {
-      var paths: [[UInt8]] = []
-      do {
-        try stored.delete(indexes, in: deployment.root) { file, place in
-          let size = readable(bytes: file.space.bytes)
-          observer.warn("deleted \(deployment.root.display(place)) (\(size)), because \(reason)")
-          paths.append(file.path)
-        }
-      } catch {
-        observer.warn("\(reason), but a file stays: \(error)")
-      }
-      return paths
-    }
-    // Logs are deleted first, and matter least.
-    onDeletion(deleted.reversed())
-    return !deleted.isEmpty
   }
 
   /// - Returns: whether there were any.
@@ -93,10 +52,20 @@ extension TreeSwitcher {
 
   private func setAsideLeftovers(of tree: TreeName, in deployment: Deployment) async {
     guard let others = await attempt({ try deployment.places(besides: tree) }) else { return }
-    let seal = await FileThreads.run { TreeSeal(of: tree, at: path) }
     let unsorted = "\(path)/\(UnversionedFiles.sortingPlace(of: tree))"
+    func findLeftovers() async -> Leftovers? {
+      let (seal, record) = await FileThreads.run {
+        (TreeSeal(of: tree, at: path), CarryRecord(of: tree, at: path))
+      }
+      return try? await Leftovers.reading(unsorted, named: tree, seal, record, local, beside: others)
+    }
+    var found = await findLeftovers()
+    if let first = found, first.files.contains(where: first.isAdded) {
+      await carryLateFiles(of: tree, at: unsorted, isFirstLook: false, in: deployment)
+      found = await findLeftovers()
+    }
     // After a cancellation, the next pull continues.
-    guard let leftovers = try? await Leftovers.reading(unsorted, named: tree, seal, local, beside: others),
+    guard let leftovers = found,
       case let place?? = await attempt({ try deployment.sort(tree, keeping: leftovers) { observer.warn($0) } }
       )
     else { return }
@@ -114,6 +83,4 @@ extension TreeSwitcher {
       return nil
     }
   }
-
-  var survey: WarningSurvey { WarningSurvey(path: path, local: local) }
 }

@@ -29,7 +29,7 @@ extension TreeSwitcher {
   /// - Returns: `nil` if that fails.
   func furnish(_ proof: TreeProof, in deployment: Deployment) async -> ProvenTree? {
     try? await FileThreads.run {
-      try proof.removeDisposablePaths(in: deployment, local)
+      try proof.removeStalePaths(in: deployment, isForCheck: hasCheck, local)
       let files = try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).furnish(
         proof.name)
       return ProvenTree(proof: proof, excludedFiles: files)
@@ -43,6 +43,7 @@ extension TreeSwitcher {
     let name = tree.proof.name
     try await checkFilesInUse(warns: true, for: deployment.incoming)
     try await linkExcludedFiles(since: tree.excludedFiles, into: name, in: deployment)
+    async let listing = checkLiveFiles(for: deployment.incoming, before: deployment.path(of: name))
     if hasCheck || .now - tree.proof.time > Self.proofLifetime {
       let seal = tree.proof.listing(as: target)
       guard let found = await TreeInspection.reading(deployment.path(of: name), named: name, seal, local)
@@ -51,18 +52,27 @@ extension TreeSwitcher {
       }
       if let edits = found.edits { return .treeEdited(edits) }
     }
-    return try await run(showing: .syncing) {
+    let files = try await listing
+    let (proof, changed) = try await FileThreads.run {
       try checkSharedLinks(in: deployment)
       var proof = tree.proof
-      if let changed = try proof.renewTimes(in: deployment) { return .treeEdited(TreeEdits([changed])) }
-      let (former, seal) = (deployment.current, proof.listing(as: target))
+      let changed = try proof.renewTimes(in: deployment)
+      return (proof, changed)
+    }
+    if let changed { return .treeEdited(TreeEdits([changed])) }
+    let (former, seal, scope) = await FileThreads.run {
+      let seal = proof.listing(as: target)
       seal.save(for: name, at: path)
+      return (deployment.current, seal, deployment.syncScope(of: proof, isChecked: hasCheck, local))
+    }
+    try await handOver(files, to: name, in: deployment) {
       deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
       deployment.noteReuse(of: name)
-      try deployment.makeCurrent(
-        name, seal, syncing: deployment.syncScope(of: proof, isChecked: hasCheck, local))
-      proof.updateCaches(leaving: former, completeRoot: target.offer.content.root, in: deployment, local)
-      return .switched(to: name.description)
+      try deployment.makeCurrent(name, seal, syncing: scope)
     }
+    await FileThreads.run {
+      proof.updateCaches(leaving: former, completeRoot: target.offer.content.root, in: deployment, local)
+    }
+    return .switched(to: name.description)
   }
 }

@@ -24,10 +24,12 @@ struct TreeSwitcher: Sendable {
   let isGuarded: Bool
   /// Whether the pull restores an archive's set-id bits.
   let allowsSetID: Bool
-  let hasCheck: Bool
+  /// Whether `--check` runs before the switch.
+  var hasCheck: Bool
+  /// See `DeploymentMachine.keepsEdits`.
+  var keepsEdits: Bool = false
   let readsEverything: Bool
-  /// Takes the paths of leftovers that the pull has deleted.
-  var onDeletion: @Sendable ([[UInt8]]) -> Void = { _ in }
+  var onFinding: @Sendable (DestinationWarnings.Finding) -> Void = { _ in }
   let observer: any TransferObserver
 
   /// Blocks.
@@ -89,17 +91,29 @@ struct TreeSwitcher: Sendable {
       if !seal.isArchive, let mode = deployment.base.flatMap({ TreeSeal(of: $0, at: path) })?.topMode {
         chmod(PathText.cString(deployment.nextPath), mode_t(mode))
       }
-      return try seal.listing(content ?? DirectoryContent([]), in: deployment.nextPath)
+      return try requiringRoom(for: seal.listing(content ?? DirectoryContent([]), in: deployment.nextPath))
     }
   }
 
+  /// Fails the build of a rollback whose seal would not fit, so that the round switches to the kept tree itself. Blocks.
+  func requiringRoom(for seal: TreeSeal) throws -> TreeSeal {
+    let margin = 16 << 10
+    guard goesBack, Deployment.freeBytes(at: path) < seal.byteCount + margin else { return seal }
+    throw FileError(.noSpace, path: PathText.display(path), "is full")
+  }
+
   /// Records that the current tree was found equal to the keyspace.
-  /// - Parameter generated: the files in which it differs all the same.
-  func keepCurrent(_ seal: TreeSeal, except generated: Set<[UInt8]>, in deployment: Deployment) async throws {
+  /// - Parameters:
+  ///   - generated: the files in which it differs all the same.
+  ///   - isEdited: keeps the stored seal, which must still show the edits.
+  func keepCurrent(
+    _ seal: TreeSeal, except generated: Set<[UInt8]>, isEdited: Bool, in deployment: Deployment
+  ) async throws {
     let unlisted = try await FileThreads.run { () -> TreeName? in
       try deployment.discardNext()
       guard let current = deployment.current else { return nil }
       try linkShared(into: deployment.path(of: current), of: deployment)
+      if isEdited { return nil }
       let origin = TreeOrigin(in: deployment)
       guard let stored = TreeSeal(of: current, at: path), stored.offer.content == seal.offer.content,
         stored.isComplete, seal.publisher == nil || origin.publisher(of: current) != nil
@@ -147,28 +161,31 @@ struct TreeSwitcher: Sendable {
   {
     try await checkFilesInUse(warns: true, unlinkingFromNextOf: deployment)
     try await linkExcludedFiles(since: excludedFiles, in: deployment)
-    async let holds: Void = checkLiveFiles(
-      for: deployment.incoming, before: deployment.nextPath)
+    async let listing = checkLiveFiles(for: deployment.incoming, before: deployment.nextPath)
     guard let found = await TreeInspection.reading(deployment.nextPath, named: nil, seal, local) else {
       throw held("someone has removed the new tree")
     }
-    try await holds
-    return try await run(showing: .syncing) {
-      try unlinkUnverifiedFiles(found)
-      if let edits = found.edits { return .treeEdited(edits) }
+    let files = try await listing
+    try await FileThreads.run { try unlinkUnverifiedFiles(found) }
+    if let edits = found.edits { return .treeEdited(edits) }
+    let sealed = seal.listing(found.intact)
+    let (tree, scope) = try await FileThreads.run {
       // The application has kept running since the first check.
       try checkSharedLinks(in: deployment)
-      let isFirst = deployment.current == nil
       let scope = deployment.syncScope(ofNext: found.intact, isChecked: hasCheck)
+      return (try deployment.nameNext(sealed, needsSeal: files?.added.isEmpty == false), scope)
+    }
+    try await handOver(files, to: tree, isNew: true, in: deployment) {
+      let isFirst = deployment.current == nil
       deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
-      let tree = try deployment.switchToNext(seal.listing(found.intact), syncing: scope)
+      try deployment.makeCurrent(tree, sealed, syncing: scope)
       if isFirst, deployment.hasOtherEntries {
         observer.warn(
           "\(path) has other files, which \(observer.advice(.serveLink(Deployment.currentPath(in: path))))"
         )
       }
-      return .switched(to: tree.description)
     }
+    return .switched(to: tree.description)
   }
 
   /// Removes the changed files that came from the current tree, and that no pull would repair.

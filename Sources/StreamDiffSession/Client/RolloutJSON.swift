@@ -105,6 +105,7 @@ extension RolloutStatus.Machine {
       ("changing", .bool(report.isChanging)), ("stopped", .bool(report.hasStopped)),
       ("age_seconds", .decimal(held.age.seconds)),
     ]
+    let ownFiles: [String] = report.warnings.first { $0.kind == .applicationFiles }?.paths ?? []
     let remarks: [(String, JSON)] = [
       ("ended", .bool(report.hasEnded)), ("name_shared", .bool(held.isNameShared)),
       (
@@ -115,7 +116,9 @@ extension RolloutStatus.Machine {
       ("certificate_expiry", report.certificate.map { .number($0.time) } ?? .null),
       ("certificate_expiring", .bool(report.certificate?.isNear == true)),
       ("remaining_delay_seconds", held.remainingDelay.map { .decimal($0.seconds) } ?? .null),
-      ("retrying", .bool(report.isRetrying)), ("warnings", .array(report.warnings.map(\.json))),
+      ("retrying", .bool(report.isRetrying)),
+      ("warnings", .array(report.warnings.filter { $0.kind != .applicationFiles }.map(\.json))),
+      ("application_files", .array(ownFiles.map { .string($0) })),
     ]
     let batches: [(String, JSON)] = [
       ("takes_turns", .bool(report.turn != nil)), ("turn", .nonEmpty(report.standing?.rawValue)),

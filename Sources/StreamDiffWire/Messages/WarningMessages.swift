@@ -10,7 +10,7 @@ extension MachineWarning.Kind {
     case .excludedDatabase: 3
     case .editedTree: 4
     case .hiddenFiles: 5
-    case .lowSpace: 6
+    case .applicationFiles: 7
     }
   }
 }

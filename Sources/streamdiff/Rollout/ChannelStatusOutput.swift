@@ -87,6 +87,7 @@ struct ChannelStatusOutput {
     let status = overview.status
     let machines = table(of: overview.others)
     var lines = machines.isEmpty ? [] : ["Other machines:"] + machines
+    if let files = status.applicationFiles { lines.append(RolloutStatus.cell(files)) }
     lines += status.warnings.map { "warning: \(RolloutStatus.cell($0))" }
     if selection.channel == nil, let number = status.versionWithoutChannel, !overview.channels.isEmpty {
       lines.append("the newest version, v\(number), is on no channel")

@@ -16,7 +16,8 @@ struct Deploy: AsyncParsableCommand {
         streamdiff deploy model /models/bert --once
 
       It asks for the token from `streamdiff invite` unless it has one. It verifies each version before the switch, retries \
-      after every failure, and goes back to the last good version if --exec fails or --health never succeeds.
+      after every failure, and goes back to the last good version if --exec fails or --health never succeeds. Files \
+      that the application adds to its tree stay at their paths, except caches.
 
       A service runs as the owner of DEST. If that is root or streamdiff, or DEST does not exist, it gets a system user of \
       its own. Run the command again to change the service's token. The service keeps its flags, except those for the \
@@ -66,7 +67,8 @@ struct Deploy: AsyncParsableCommand {
     help: ArgumentHelp("Keep this path across versions, in DEST/shared. Repeatable.", valueName: "path"))
   var shared: [String] = []
   @Option(
-    parsing: .singleValue, help: ArgumentHelp("Ignore caches that match. Repeatable.", valueName: "glob"))
+    parsing: .singleValue,
+    help: ArgumentHelp("Do not carry the application's files that match. Repeatable.", valueName: "glob"))
   var disposable: [String] = []
   @OptionGroup var exclusions: ExcludeOptions
   @Option(
@@ -213,7 +215,7 @@ struct Deploy: AsyncParsableCommand {
     return options
   }
 
-  /// Whoever names a fixed version has chosen it, whatever has happened to the channel.
+  /// Whether a single run holds as a follower would. An operator who names a fixed version overrides the channel's holds.
   private var keepsHolds: Bool { once && !acceptLoss && source.fixingFlag == nil }
 
   /// Why a service could not run with these flags.

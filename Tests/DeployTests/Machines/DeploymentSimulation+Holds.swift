@@ -28,13 +28,6 @@ extension DeploymentSimulation {
     return isKnown ? nil : .failed(.switchHeld, "app.db is in no version", freeBytes: 0)
   }
 
-  /// What the driver answers when it has found nothing to delete.
-  mutating func holdForSpace(after event: Machine.Event) -> Machine.Event {
-    guard case .nothingFreed = event, !files.setAside.isEmpty, chance(50) else { return event }
-    seen.insert(.spaceHold)
-    return .heldForSpace("uploads take the space")
-  }
-
   /// Runs when the machine's record is on disk.
   mutating func noteLiveRoot() {
     guard let root = disk.current?.offer.content.root else { return }
@@ -43,12 +36,9 @@ extension DeploymentSimulation {
   }
 
   func judgeHold(_ event: Machine.Event) throws {
-    switch event {
-    case .failed(.switchHeld, let text, _) where machine.action == .finish(.failed), .heldForSpace(let text):
-      let isNamed = report.failure?.message.hasSuffix(text) == true
-      try require(isNamed && report.failure?.stage == .held, "the report hides a hold")
-    default: break
-    }
+    guard case .failed(.switchHeld, let text, _) = event, machine.action == .finish(.failed) else { return }
+    let isNamed = report.failure?.message.hasSuffix(text) == true
+    try require(isNamed && report.failure?.stage == .held, "the report hides a hold")
   }
 
   /// - Parameter trail: what DEST has followed.

@@ -16,8 +16,8 @@ struct DeploymentSimulation {
     case rollbackInPlace, repair, lastResort, noWayBack, resetRollback, cleanStop, secondChance, retry
     case keptTreeReused, editBeforeSwitch, gaveWay, revertDuringDelay
     case execResumed, slowTarget, askedAgain, unconfirmedSwitch
-    case editedTreeReused, fileSetAside, deletionForShare, deletionForSpace
-    case dataHold, returnDespiteData, spaceHold, restoreRefused
+    case editedTreeReused, fileSetAside, deletionForSpace
+    case dataHold, returnDespiteData, restoreRefused
   }
 
   var seen: Set<Sighting> = []
@@ -275,7 +275,7 @@ struct DeploymentSimulation {
     case .build(let forbidsLoss): return try takeLong() ?? build(forbidsLoss)
     case .reuseKeptTree: return reuseTree(allowsEdits: false)
     case .reuseEditedTree: return reuseTree(allowsEdits: true)
-    case .freeSpace: return holdForSpace(after: try freeSpace())
+    case .freeSpace: return freeSpace()
     case .check:
       if let overdue = try takeLong() { return overdue }
       if chance(service.isStopped ? 40 : 10) { return .commandFailed("exit code 1") }

@@ -3,27 +3,14 @@ import Testing
 import StreamDiffDeploy
 
 @Suite struct FileHoldTests {
-  private static func file(_ path: String, bytes: Int = 1) -> ApplicationFile {
-    var file = ApplicationFile(Array(path.utf8), bytes: bytes)
-    file.isExpendable = FileNaming.isLog(file.path)
-    return file
-  }
-
-  private static func database(_ path: String) -> ApplicationFile {
-    ApplicationFile(database: Array(path.utf8))
-  }
   private static func lifts(_ text: String) throws -> HoldLifts { try HoldLifts(parsing: Array(text.utf8)) }
 
   /// The lines that a publisher would copy from the report.
   private static func lifts(printedBy hold: FileHold) throws -> HoldLifts {
     let message = "/srv/site/current stays as it is, because " + hold.message(in: "/srv/site")
     let reported = MachineReport.Failure(.held, at: nil, fitting: message).message
-    let quoted = reported.split(separator: "'").filter { $0.hasPrefix("leave ") || $0.hasPrefix("delete ") }
+    let quoted = reported.split(separator: "'").filter { $0.hasPrefix("leave ") }
     return try lifts(quoted.joined(separator: "\n"))
-  }
-
-  private static func shipped(files: Int) -> DiskAmount {
-    (0..<files).reduce(.zero) { total, _ in total + FileHold.weight(ofFileWith: 1000) }
   }
 
   @Test(
@@ -35,37 +22,24 @@ import StreamDiffDeploy
     ])
   func databaseHold(lines: String, holds: Bool) throws {
     let lifts = try Self.lifts(lines)
-    let database = Self.database("var/shop.db")
-    #expect((FileHold(leaving: [database], shipped: nil, lifts) != nil) == holds)
-    #expect((FileHold(excludedDatabases: [database.path], lifts) != nil) == holds)
+    for reason in [FileHold.Reason.database, .excludedDatabase] {
+      #expect((FileHold(reason, [Array("var/shop.db".utf8)], lifts) != nil) == holds)
+    }
   }
 
-  @Test("added files hold if they exceed the shipped ones in number or size, and logs never do")
-  func halfOfTree() {
-    func holds(_ files: [ApplicationFile]) -> Bool {
-      FileHold(leaving: files, shipped: Self.shipped(files: 4), HoldLifts()) != nil
-    }
-    #expect(
-      !holds((0..<4).map { Self.file("uploads/\($0)") }) && holds((0..<5).map { Self.file("uploads/\($0)") }))
-    #expect(!holds([Self.file("core", bytes: 40_000)]) && holds([Self.file("core", bytes: 60_000)]))
-    #expect(!holds([Self.file("app.log", bytes: 1 << 30)]))
+  @Test("what cannot move holds, unless it is a log")
+  func unmovableFiles() {
+    let paths = ["uploads/", "logs/", "app.log", ".env"].map { Array($0.utf8) }
+    #expect(FileHold(.unmovable, paths, HoldLifts())?.patterns == ["/.env", "/uploads/"])
   }
 
-  @Test("a hold for room names the fewest paths, and a database only if nothing else is enough")
-  func noRoom() {
-    var orders = ApplicationFile(Array("orders".utf8), bytes: 900)
-    orders.database = orders.path
-    let files = [
-      Self.file("public/uploads/a", bytes: 300), Self.file("public/uploads/b", bytes: 300),
-      Self.file("core", bytes: 100), Self.file("app.log", bytes: 50), orders,
-    ]
-    func patterns(missing: Int) -> [String]? {
-      FileHold(lacking: DiskAmount(bytes: missing, inodes: 0), beside: files, HoldLifts())?.patterns
+  @Test("only a line that names a database deletes it")
+  func deletions() throws {
+    let lifts = try Self.lifts("delete /var/\ndelete /old.db\nleave /uploads/")
+    func deletes(_ path: String) -> Bool {
+      lifts.deletes(Array(path.utf8), isDatabase: path.hasSuffix(".db"))
     }
-    #expect(patterns(missing: 50) == nil && patterns(missing: 1651) == nil)
-    #expect(patterns(missing: 650) == ["/public/uploads/"])
-    #expect(patterns(missing: 750) == ["/public/uploads/", "/core"])
-    #expect(patterns(missing: 751) == ["/orders"])
+    #expect(["var/page", "var/shop.db", "old.db", "uploads/a"].filter(deletes) == ["var/page", "old.db"])
   }
 
   @Test("the lines in a report lift its hold, whatever the names", arguments: UInt64(0)..<100)
@@ -79,22 +53,12 @@ import StreamDiffDeploy
       }
       return Array(names.joined(separator: [UInt8(ascii: "/")]))
     }
-    var files = (0..<Int.random(in: 3...40, using: &random)).map { _ in ApplicationFile(path(), bytes: 5000) }
-    for number in 0..<Int.random(in: 0...6, using: &random) {
-      var database = ApplicationFile(path() + "\(number).db".utf8, bytes: 5000)
-      database.database = database.path
-      files.append(database)
+    let files = (0..<Int.random(in: 1...40, using: &random)).map { _ in path() }
+    let databases = (0..<Int.random(in: 1...6, using: &random)).map { path() + "\($0).db".utf8 }
+    for (reason, paths) in [(FileHold.Reason.unmovable, files), (.database, databases)] {
+      let hold = try #require(FileHold(reason, paths, HoldLifts()))
+      #expect(FileHold(reason, paths, try Self.lifts(printedBy: hold)) == nil)
     }
-    let shipped = Self.shipped(files: 2)
-    let left = try #require(FileHold(leaving: files, shipped: shipped, HoldLifts()))
-    #expect(
-      FileHold(leaving: files, shipped: shipped, try Self.lifts(printedBy: left)) == nil)
-
-    let missing = DiskAmount(bytes: .random(in: 1...5000 * files.count, using: &random), inodes: 0)
-    let full = try #require(FileHold(lacking: missing, beside: files, HoldLifts()))
-    let budget = SetAsideBudget(disk: DiskAmount(bytes: 1 << 20, inodes: 1000), free: .zero)
-    let deleted = budget.deletions(among: files, missing: missing, try Self.lifts(printedBy: full))
-    #expect(5000 * deleted.count >= missing.bytes)
   }
 
   @Test(

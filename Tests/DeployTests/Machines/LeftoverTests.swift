@@ -16,63 +16,20 @@ import StreamDiffDeploy
     #expect((logs + data).filter { FileNaming.isLog(Array($0.utf8)) } == logs)
   }
 
-  @Test("a warning names new directories, crowded ones and databases in place of their files")
+  @Test("a report names crowded directories and databases in place of their files")
   func topMostPaths() {
-    let directories = Set(["conf/", "media/"].map { Array($0.utf8) })
-    let files =
-      ["a.log", "conf/local.ini", "db-wal", "uploads/2026/a", "uploads/b"] + (0..<9).map { "media/\($0)" }
-    var top = TopMostPaths()
-    for file in files { top.add(Array(file.utf8), beside: directories) }
-    #expect(top.paths.map { printable($0) } == ["conf/local.ini", "db", "media/", "uploads/", "a.log"])
+    let files = ["a.log", "conf/local.ini", "db", "db-wal", "uploads/"] + (0..<9).map { "media/\($0)" }
+    let paths = TopMostPaths.of(files.map { Array($0.utf8) })
+    #expect(paths.map { printable($0) } == ["conf/local.ini", "db", "media/", "uploads/", "a.log"])
   }
 
-  private static func file(_ path: String, bytes: Int, modified: Int = 0, database: String? = nil)
-    -> ApplicationFile
-  {
-    var file = ApplicationFile(Array(path.utf8), bytes: bytes, modified: modified)
-    file.isExpendable = FileNaming.isLog(file.path)
-    file.database = database.map { Array($0.utf8) }
-    return file
-  }
-
-  private static func budget(free: Int) -> SetAsideBudget {
-    SetAsideBudget(disk: DiskAmount(bytes: 1000, inodes: 100), free: DiskAmount(bytes: free, inodes: 100))
-  }
-
-  @Test("empty logs count against the inodes, and the oldest go")
-  func inodes() {
-    let files = (0..<12).map { Self.file("\($0 + 1).log", bytes: 0, modified: -$0) }
-    #expect(Self.budget(free: 1000).deletions(among: files) == [11, 10])
-  }
-
-  @Test("only logs are deleted unasked, and only the publisher's line deletes data")
-  func expendableFiles() throws {
-    let files = [
-      Self.file("uploads/video", bytes: 400), Self.file("app.log", bytes: 50),
-      Self.file("audit.log", bytes: 200, database: "audit.log"),
-      Self.file("audit.log-wal", bytes: 1, database: "audit.log"),
-    ]
-    func deletions(missing: Int, _ lines: String = "") throws -> [Int] {
-      let lifts = try HoldLifts(parsing: Array(lines.utf8))
-      return Self.budget(free: 0).deletions(
-        among: files, missing: DiskAmount(bytes: missing, inodes: 0), lifts)
-    }
-    #expect(try deletions(missing: 0, "delete /*") == [])
-    #expect(try deletions(missing: 50, "delete /*") == [1])
-    #expect(try deletions(missing: 51) == [])
-    #expect(try deletions(missing: 51, "leave /uploads/") == [])
-    #expect(try deletions(missing: 450, "delete /uploads/") == [1, 0])
-    #expect(try deletions(missing: 451, "delete /*") == [])
-    #expect(try deletions(missing: 60, "delete /audit.log") == [1, 2, 3])
-  }
-
-  @Test("the warning of low space comes while the disk still has room for several times the files")
-  func lowSpace() {
-    func isLow(free: Int, kept: Int) -> Bool {
-      Self.budget(free: free).isLow(beside: DiskAmount(bytes: kept, inodes: 1))
-    }
-    #expect(isLow(free: 499, kept: 125) && isLow(free: 100, kept: 26))
-    #expect(!isLow(free: 500, kept: 500) && !isLow(free: 100, kept: 25))
+  @Test("a status lists the application's files, but not as a warning")
+  func applicationFiles() {
+    var report = MachineReport(name: "web-1")
+    report.warnings = [MachineWarning(.applicationFiles, paths: ["uploads/"])]
+    let status = RolloutStatus(
+      [HeldReport(report, from: .anonymous, age: .zero)], versions: [], RolloutQuery())
+    #expect(status.warnings == [] && status.applicationFiles?.hasSuffix("web-1: uploads/") == true)
   }
 
   @Test("a status has one warning for all machines, with their common paths first")

@@ -19,6 +19,6 @@ extension EntryPoints {
     guard !path.isEmpty else { return }
     let lifts = try? HoldLifts(parsing: Array("leave \(HoldLifts.pattern(for: path))".utf8))
     try require(
-      lifts?.leaves(ApplicationFile(database: path)) == true, "a printed line does not cover its path")
+      lifts?.leaves(path, isDatabase: true) == true, "a printed line does not cover its path")
   }
 }

@@ -1386,19 +1386,19 @@ static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__e
   { "EXCLUDED_DATABASE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE", 3 },
   { "EDITED_TREE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE", 4 },
   { "HIDDEN_FILES", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES", 5 },
-  { "LOW_SPACE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LOW_SPACE", 6 },
+  { "APPLICATION_FILES", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__APPLICATION_FILES", 7 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__warning__kind__value_ranges[] = {
-{0, 0},{2, 1},{0, 6}
+{0, 0},{2, 1},{7, 5},{0, 6}
 };
 static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[6] =
 {
+  { "APPLICATION_FILES", 5 },
   { "DELETED", 1 },
   { "EDITED_TREE", 3 },
   { "EXCLUDED_DATABASE", 2 },
   { "HIDDEN_FILES", 4 },
   { "LEFT_BEHIND", 0 },
-  { "LOW_SPACE", 5 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__descriptor =
 {
@@ -1411,7 +1411,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__des
   streamdiff__v1__machine_report__warning__kind__enum_values_by_number,
   6,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_name,
-  2,
+  3,
   streamdiff__v1__machine_report__warning__kind__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };

@@ -34,11 +34,15 @@ package enum ChannelHints {
   }
 
   /// The warning for a pull of the tag `current` into a destination that followed `former`; `nil` if none is due.
-  package static func warning(for destination: String, from former: VersionTag?, to current: VersionTag?)
+  package static func warning(
+    for destination: String, from former: VersionTag?, to current: VersionTag?, isDeployment: Bool
+  )
     -> String?
   {
     guard let former, former != current else { return nil }
+    let remedy =
+      isDeployment ? "a deploy with :\(former) after the keyspace, and without --at," : "--at \(former)"
     return "\(destination) followed channel \(former) before, but this pull "
-      + (current.map { "takes \($0)" } ?? "names no channel: --at \(former) returns to it")
+      + (current.map { "takes \($0)" } ?? "names no channel: \(remedy) returns to it")
   }
 }

@@ -1,16 +1,16 @@
 /// Something in a machine's DEST that its operator should know. It changes no state of the machine.
 package struct MachineWarning: Hashable, Sendable {
   package enum Kind: String, CaseIterable, Sendable {
-    /// A former tree has files that no version has, and the machine keeps them.
+    /// The latest switch could not carry some files, such as edits. The machine keeps them.
     case leftBehind = "left_behind"
-    /// The machine has deleted logs for space, or files that `.streamdiffholds` gives up.
+    /// The machine has deleted files that `.streamdiffholds` gives up.
     case deleted
     case excludedDatabase = "excluded_database"
     case editedTree = "edited_tree"
     /// The version has files at a shared path.
     case hiddenFiles = "hidden_files"
-    /// The files that the machine has set aside may soon leave no room for a release.
-    case lowSpace = "low_space"
+    /// The paths that the application has added, and that each switch carries. A status lists them, but not as a warning.
+    case applicationFiles = "application_files"
   }
 
   package static let maximumPaths: Int = 5
@@ -46,15 +46,13 @@ package struct MachineWarning: Hashable, Sendable {
   /// - Parameter machines: such as "web-1 and web-2".
   package func text(on machines: String) -> String {
     let list = paths.joined(separator: ", ") + (hasMore ? " and more" : "")
-    let flags =
-      "Move data to DEST/shared and give --shared PATH; --exclude is for settings, and --disposable for caches"
     switch kind {
+    case .applicationFiles: return "the application's own files on \(machines): \(list)"
     case .leftBehind:
-      return "a switch has left files behind that no version has, on \(machines): \(list). "
-        + "They are in DEST/trees, and later in DEST/set-aside. \(flags)"
+      return "the latest switch could not carry these files on \(machines): \(list). "
+        + "They are in the former tree, or in DEST/set-aside"
     case .deleted:
-      return
-        "files that no version has were deleted on \(machines): \(list). The machine's log names each. \(flags)"
+      return "files that no version has were deleted on \(machines): \(list). The machine's log names each"
     case .excludedDatabase:
       return
         "an excluded SQLite database holds the next release, and can block a rollback, on \(machines): \(list). "
@@ -63,9 +61,6 @@ package struct MachineWarning: Hashable, Sendable {
       return
         "--shared hides files of the version on \(machines): \(list). They never arrive there: share only the "
         + "paths that the application writes, or leave these files out of the release"
-    case .lowSpace:
-      return "files that no version has may soon leave no room for a release on \(machines): \(list). "
-        + "Move or delete them in DEST/set-aside. \(flags)"
     case .editedTree:
       return "a rollback could not repair edited files on \(machines): \(list). "
         + "Give --shared PATH or --exclude for files that the application writes"

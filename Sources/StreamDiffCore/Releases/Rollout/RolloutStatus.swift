@@ -235,8 +235,12 @@ package struct RolloutStatus: Hashable, Sendable {
       certificates == 1
       ? "the certificate of 1 machine expires" : "the certificates of \(certificates) machines expire"
     return (names > 0 ? ["\(shared): give each its own --name"] : [])
-      + (certificates > 0 ? ["\(expiring) soon"] : []) + fleetWarnings.map(\.text)
+      + (certificates > 0 ? ["\(expiring) soon"] : [])
+      + fleetWarnings.filter { $0.warning.kind != .applicationFiles }.map(\.text)
   }
+
+  /// Names the paths that the application has added to its trees.
+  package var applicationFiles: String? { fleetWarnings.first { $0.warning.kind == .applicationFiles }?.text }
 
   /// - Returns: whether the machine has failed at `awaited`.
   private mutating func count(_ held: HeldReport, awaiting awaited: MachineReport.Content) -> Bool {

@@ -3,16 +3,19 @@ package import StreamDiffCore
 /// The warnings of a machine's report, and how long each of them lasts.
 package struct DestinationWarnings: Sendable {
   package enum Finding: Sendable {
-    case survey([MachineWarning])
-    case lowSpace(MachineWarning?)
+    case excludedDatabases([[UInt8]])
+    /// The application's paths in the live tree, and those that the latest switch could not carry.
+    case carried([[UInt8]], leaving: [[UInt8]])
     /// The files that a version has at shared paths.
     case hidden([[UInt8]], fingerprint: Int, root: Digest?)
     case deleted([[UInt8]])
   }
 
-  /// What the driver has last found in DEST; `nil` before its first look.
-  package var found: [MachineWarning]?
-  package var lowSpace: MachineWarning?
+  package private(set) var excludedDatabases: MachineWarning?
+  package private(set) var leftBehind: MachineWarning?
+  private var applicationFiles: MachineWarning?
+  /// Whether the driver has listed the application's paths since it started.
+  package private(set) var knowsApplicationFiles: Bool = false
   var editedTree: MachineWarning?
   private var deletion: MachineWarning?
   private var switchesSinceDeletion: Int = 0
@@ -21,15 +24,18 @@ package struct DestinationWarnings: Sendable {
   private var hidden: (fingerprint: Int, root: Digest?)?
 
   var all: [MachineWarning] {
-    (found ?? []) + [deletion, editedTree, hiddenFiles, lowSpace].compactMap(\.self)
+    [leftBehind, excludedDatabases, deletion, editedTree, hiddenFiles, applicationFiles].compactMap(\.self)
   }
 
   package var knowsHiddenFiles: Bool { hidden != nil }
 
   mutating func note(_ finding: Finding) {
     switch finding {
-    case .survey(let warnings): found = warnings
-    case .lowSpace(let warning): lowSpace = warning
+    case .excludedDatabases(let files): excludedDatabases = MachineWarning(.excludedDatabase, files: files)
+    case .carried(let carried, let left):
+      applicationFiles = MachineWarning(.applicationFiles, files: carried)
+      leftBehind = MachineWarning(.leftBehind, files: left)
+      knowsApplicationFiles = true
     case .hidden(let files, let fingerprint, let root): noteHidden(files, fingerprint: fingerprint, in: root)
     case .deleted(let files): noteDeletion(of: files)
     }
@@ -50,7 +56,7 @@ package struct DestinationWarnings: Sendable {
     switchesSinceDeletion = 0
   }
 
-  /// A deletion usually comes after its publisher has stopped waiting, so the next publisher must still see it.
+  /// A deletion comes before the end of the switch that has asked for it, so its warning outlasts one switch.
   mutating func noteSwitch() {
     editedTree = nil
     switchesSinceDeletion += 1

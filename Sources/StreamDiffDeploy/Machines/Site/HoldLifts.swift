@@ -3,14 +3,14 @@ package import StreamDiffCore
 /// The file `.streamdiffholds` at the top of a version, with which its publisher lifts a `FileHold`.
 ///
 ///     leave /db.sqlite3    the release may go on without these files, which the machine sets aside
-///     delete /uploads/     the machine may also delete them if the version does not fit
+///     delete /uploads/     the machine deletes these files of the application, wherever they are in DEST
 ///
 /// The file is part of the version, so it reaches a machine by every route, and the version's root covers it.
 ///
-/// A machine reads it from the source, and only when it would hold, so it needs no disk space, and no `--exclude` hides
-/// it. An invalid file lifts nothing.
+/// A machine reads it from the source, so it needs no disk space, and no `--exclude` hides it.
+/// An invalid file lifts nothing.
 package struct HoldLifts: Sendable {
-  package enum Verb: String, Sendable {
+  private enum Verb: String, Sendable {
     case leave
     case delete
   }
@@ -20,9 +20,8 @@ package struct HoldLifts: Sendable {
     var files: Exclusions = .none
     var databases: Exclusions = .none
 
-    func contains(_ file: ApplicationFile) -> Bool {
-      guard let database = file.database else { return files.contains(file.path) }
-      return databases.contains(database)
+    func contains(_ path: [UInt8], isDatabase: Bool) -> Bool {
+      (isDatabase ? databases : files).contains(path)
     }
   }
 
@@ -73,12 +72,23 @@ package struct HoldLifts: Sendable {
     }
   }
 
-  package func leaves(_ file: ApplicationFile) -> Bool { left.contains(file) }
-  package func allowsDeletion(of file: ApplicationFile) -> Bool { deleted.contains(file) }
+  package var hasDeletions: Bool { !deleted.files.isEmpty }
+
+  package func leaves(_ path: [UInt8], isDatabase: Bool) -> Bool {
+    left.contains(path, isDatabase: isDatabase)
+  }
+  package func deletes(_ path: [UInt8], isDatabase: Bool) -> Bool {
+    deleted.contains(path, isDatabase: isDatabase)
+  }
+
+  /// Whether a `delete` line matches the path, or the database whose journal it is.
+  func mayDelete(_ path: [UInt8]) -> Bool {
+    deleted.files.contains(FileNaming.database(ofJournal: path) ?? path)
+  }
 
   /// Tells a publisher which lines to add, such as "publish .streamdiffholds with the line 'leave /a.db'".
-  package static func advice(to verb: Verb, _ patterns: [String]) -> String {
-    let lines = patterns.map { "'\(verb.rawValue) \($0)'" }.joined(separator: ", ")
+  package static func advice(toLeave patterns: [String]) -> String {
+    let lines = patterns.map { "'leave \($0)'" }.joined(separator: ", ")
     return "publish \(ExcludeFile.holdsFile) with the \(patterns.count == 1 ? "line" : "lines") \(lines)"
   }
 

@@ -35,7 +35,8 @@ package final class ChannelMemory: Sendable {
     if readsDefault, former == .stable, exists { return }
     // The cache may still describe an earlier directory at this path.
     needsSaving.withLock { $0 = former != pulled || !exists }
-    ChannelHints.warning(for: PathText.display(path), from: former, to: pulled).map(warn)
+    ChannelHints.warning(for: PathText.display(path), from: former, to: pulled, isDeployment: layout != nil)
+      .map(warn)
   }
 
   /// Whether the destination has followed `stable`, so that it must not fall back to the newest version.

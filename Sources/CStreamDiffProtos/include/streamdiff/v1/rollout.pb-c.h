@@ -78,11 +78,11 @@ typedef enum _Streamdiff__V1__MachineReport__Turn__Service {
 } Streamdiff__V1__MachineReport__Turn__Service;
 typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
   /*
-   * a former tree has files that no version has, and the machine keeps them
+   * the latest switch could not carry these files, and the machine keeps them
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND = 0,
   /*
-   * such files have been deleted since the switch before the last
+   * files of the application have been deleted since the switch before the last
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED = 2,
   /*
@@ -98,9 +98,9 @@ typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES = 5,
   /*
-   * the application's files that the machine has set aside may soon leave no room for a release
+   * no warning: the paths that the application has added, and that each switch carries
    */
-  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LOW_SPACE = 6
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__APPLICATION_FILES = 7
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND)
 } Streamdiff__V1__MachineReport__Warning__Kind;
 typedef enum _Streamdiff__V1__MachineReport__Failure__Stage {
