@@ -1,6 +1,6 @@
-"""A SOURCE of which something cannot be read: exit 1 with its name, all others arrive or are deleted, and the receiver keeps
-its copy, --delete-anyway or not. What changes for a moment only is read again, and what is gone after the scan is absent.
-And what a pull does with a DEST it cannot read or write, a link, or a signal.
+"""A SOURCE of which something cannot be read: exit 1 with its name, all others arrive or are deleted, and the receiver
+keeps its copy, --delete-anyway or not. What changes for a moment only is read again, and what is gone after the scan is
+absent. And what a pull does with a DEST it cannot read or write, a link, or a signal.
 """
 
 import contextlib

@@ -56,7 +56,7 @@ struct WriterCheck: Sendable {
           + "finished, --exclude the file if it is a log or a database, or add \(Danger.openFiles.flag)")
     }
     let names = await FileThreads.run { ChangedNames(in: source) }
-    guard let path = source.vanished.first ?? names.added.first ?? names.firstRemoved else {
+    guard let path = source.vanished.first ?? names.added.first?.path ?? names.firstRemoved else {
       return (names.newestChange, files.max { $0.doubt ?? .zero < $1.doubt ?? .zero })
     }
     throw ClientFailure(

@@ -5,8 +5,7 @@ import StreamDiffCore
 ///
 /// It lists only the directories whose times show a change. Excluded names do not count.
 struct ChangedNames {
-  /// Without a directory's "/".
-  private(set) var added: [[UInt8]] = []
+  private(set) var added: [FoundEntry] = []
   private(set) var firstRemoved: [UInt8]?
   /// The last change of any directory, in Unix nanoseconds.
   private(set) var newestChange: UInt64 = 0
@@ -39,12 +38,12 @@ struct ChangedNames {
 
   private static func added(
     among paths: [[UInt8]], to source: DirectorySource, in tree: RootedDirectory, unread: Set<[UInt8]>
-  ) -> [[UInt8]] {
+  ) -> [FoundEntry] {
     var walk = DirectoryWalk(source.options)
-    return paths.filter { path in
+    return paths.compactMap { path in
       let forms = [path, path + [UInt8(ascii: "/")]]
-      return forms.allSatisfy { source.scanned.content.entry($0) == nil && !unread.contains($0) }
-        && (try? walk.look(at: path, in: tree)) != nil
+      let isNew = forms.allSatisfy { source.scanned.content.entry($0) == nil && !unread.contains($0) }
+      return isNew ? try? walk.look(at: path, in: tree) : nil
     }
   }
 

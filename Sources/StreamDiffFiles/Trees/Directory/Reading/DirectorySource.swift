@@ -156,7 +156,7 @@ public struct DirectorySource: SyncSource {
   func noteChange(of path: [UInt8]) { changes.note(path) }
 
   /// Reads again what has changed since the scan. What changes all the time moves to `unread`, so that another session can
-  /// send all the rest. If something is gone, it may have been renamed, so new names are read too.
+  /// send all the rest. If something is gone, it may have been renamed, so its new name is looked for.
   ///
   /// - Returns: `nil` where no session found a change, or too many did.
   public func renewed() async throws -> DirectorySource? {
@@ -180,11 +180,20 @@ public struct DirectorySource: SyncSource {
       scan.withhold(busy(next.restless, in: scan))
     } else {
       let mayBeRenamed = !gone.isEmpty || vanished.contains(where: suspects.contains)
-      let added = mayBeRenamed ? await FileThreads.run { ChangedNames(in: self).added } : []
+      let added = mayBeRenamed ? await FileThreads.run { newNames() } : []
       let names = suspects.union(changed + gone + added).subtracting(next.restless)
       scan = try await reading(names, hasNewNames: !added.isEmpty, without: next.restless)
     }
     return try await DirectorySource(scan, of: location, options, next, start: start, gone: vanished + gone)
+  }
+
+  /// The names to which entries may have moved since the scan. Newer files are left to the next push, or else a program
+  /// that keeps creating and deleting files would keep this one from ending. Blocks.
+  private func newNames() -> [[UInt8]] {
+    ChangedNames(in: self).added.filter {
+      $0.stamp.modified <= start || $0.kind == .directory && changes.isPatient
+    }
+    .map(\.path)
   }
 
   /// The scan after another look at some paths. Other unread entries are not tried again.

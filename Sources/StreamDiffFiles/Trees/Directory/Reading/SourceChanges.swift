@@ -32,6 +32,8 @@ final class SourceChanges: Sendable {
 
   var paths: Set<[UInt8]> { found.withLock { $0 } }
 
+  var isPatient: Bool { renewals < Self.patientRenewals }
+
   func note(_ path: [UInt8]) { found.withLock { _ = $0.insert(path) } }
 
   /// Returns what the next session is to note its changes in; `nil` where this one found none, or too many did. Call it before
@@ -59,7 +61,7 @@ final class SourceChanges: Sendable {
       }
       if entry.kind != .directory, FileStamp(status).changed >= start { changed.append(entry.path) }
     }
-    if renewals >= Self.patientRenewals { changed.forEach(note) }
+    if !isPatient { changed.forEach(note) }
     return (changed, gone)
   }
 }
