@@ -1,2 +1,2 @@
-// Whoever works with files also needs sessions and the client.
+// Importers of this module also get the sessions and the client.
 @_exported public import StreamDiffSession

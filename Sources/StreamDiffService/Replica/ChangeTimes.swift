@@ -62,8 +62,10 @@ final class ChangeTimes: Sendable {
 
   private func update() -> [KeyspaceName: Change] {
     known.withLock { known in
-      for (name, index) in store.lastChanges where index.rawValue > known[name]?.index ?? 0 {
-        known[name] = Change(index: index.rawValue, time: UnixTime.milliseconds / 1000)
+      // A replay groups the entries into other commits, so only a commit that begins after the known one is new.
+      for (name, commit) in store.lastChanges
+      where !commit.isEmpty && commit.lowerBound.rawValue >= known[name]?.index ?? 0 {
+        known[name] = Change(index: commit.upperBound.rawValue, time: UnixTime.milliseconds / 1000)
       }
       return known
     }

@@ -55,8 +55,8 @@ public final class StateStore: Sendable {
     var versioned: Set<KeyspaceName> = []
     /// The keyspaces that have a `DeadlineIndex`.
     var expiring: Set<KeyspaceName> = []
-    /// By keyspace id, the last commit that has changed an entry since the state was opened.
-    var lastChanges: [UInt32: LogIndex] = [:]
+    /// By keyspace id. See `StateStore.lastChanges`.
+    var lastChanges: [UInt32: Range<LogIndex>] = [:]
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
     var digestAudit: DigestAudit?
@@ -121,8 +121,8 @@ public final class StateStore: Sendable {
     published.withLock { $0.keyspaces.values.sorted { $0.name < $1.name } }
   }
 
-  /// The last commit that has changed each keyspace, if one has since the state was opened.
-  package var lastChanges: [KeyspaceName: LogIndex] {
+  /// The applied index before and after the last commit that has changed each keyspace, if one has since the state was opened.
+  package var lastChanges: [KeyspaceName: Range<LogIndex>] {
     published.withLock { state in state.keyspaces.compactMapValues { state.lastChanges[$0.id] } }
   }
 
@@ -220,13 +220,13 @@ public final class StateStore: Sendable {
         for id in transaction.removedKeyspaces { trees.remove(id) }
         published.withLock { state in
           precondition(index >= state.applied, "applied moved back: \(state.applied) to \(index)")
+          for id in transaction.overlay.keyspaces { state.lastChanges[id] = state.applied..<index }
           (state.applied, state.term) = (index, term)
           if state.keyspaces != transaction.keyspaces {
             state.keyspaces = transaction.keyspaces
             state.findVersioned()
             keyspaceChanges.add(1, ordering: .sequentiallyConsistent)
           }
-          for id in transaction.overlay.keyspaces { state.lastChanges[id] = index }
           state.writers = transaction.writers
           if let epochs { state.epochs = epochs }
           state.members = transaction.members

@@ -58,7 +58,7 @@ struct PatchBase: Sendable {
     if hiddenFiles.contains(path) || isExcluded && !isPartial { throw UnsuitablePath() }
     // A database and its logs must change in one round.
     if maySplitDatabase, !isExcluded, DirectoryKey.isRecord(key),
-      FileNaming.database(ofJournal: path) != nil
+      SQLiteUnit.database(ofSideFile: path) != nil
         || SQLiteLog.suffixes.contains(where: { before.entry(path + $0.utf8) != nil })
     {
       throw UnsuitablePath()

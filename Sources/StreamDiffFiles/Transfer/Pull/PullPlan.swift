@@ -232,10 +232,10 @@ struct PullPlan: Differences {
     if let reason = before.keptFiles?.obstacle(to: record, at: path, holding: before.entry(path)) {
       return reason
     }
-    guard !kept.isEmpty else { return nil }
+    guard !kept.isEmpty || before.hasUnopenedFiles else { return nil }
     if kept.contains(path + [UInt8(ascii: "/")]) { return WritableTree.Obstacle.directory.reason }
-    let isBelowFile = path.indices.contains {
-      path[$0] == UInt8(ascii: "/") && kept.contains(Array(path[..<$0]))
+    let isBelowFile = BytePath(path).parents.map { Array($0.dropLast()) }.contains {
+      kept.contains($0) || before.keptFiles?.unopened.contains($0) == true
     }
     return isBelowFile ? "its directory is skipped" : nil
   }

@@ -21,7 +21,7 @@ package struct PullDestination: Sendable {
   let location: TransferLocation
   private(set) var cache: ScanCache
   private(set) var claim: DestinationClaim?
-  /// `nil` if nobody but the pull writes there, so that it need not record its own files.
+  /// `nil` if only the pull writes there, so that it need not record its own files.
   private(set) var records: PullRecordStore?
   private(set) var replaced: (any ReplacedTree)?
 

@@ -27,7 +27,7 @@ struct DatabaseUnit {
   /// Whether a file can belong to a unit, as far as its name and size tell.
   static func mayInclude(_ path: [UInt8], size: UInt64?) -> Bool {
     if let size, size > 0, size.isMultiple(of: UInt64(SQLiteLog.smallestPage)) { return true }
-    return FileNaming.database(ofJournal: path) != nil
+    return SQLiteUnit.database(ofSideFile: path) != nil
   }
 
   /// - Parameters:
@@ -39,9 +39,9 @@ struct DatabaseUnit {
     willExist: ([UInt8]) -> Bool = { _ in false }
   ) {
     let isDatabase = willExist(member) || Self.isDatabase(member, in: tree)
-    path = isDatabase || tree.singleFile != nil ? member : FileNaming.database(ofJournal: member) ?? member
+    path = isDatabase || tree.singleFile != nil ? member : SQLiteUnit.database(ofSideFile: member) ?? member
     let name = tree.singleFile?.localName ?? path
-    sideFiles = ["-wal", "-journal", "-shm"].map { name + $0.utf8 }
+    sideFiles = SQLiteUnit.members(of: name).dropFirst() + [SQLiteUnit.index(of: name)]
     let status = try? tree.status(of: path)
     exists = status.map { $0.st_mode & S_IFMT == S_IFREG } ?? false
     // An encrypted database has no header, so only its side files reveal it.

@@ -201,7 +201,7 @@ struct KeptFiles: Sendable {
   {
     guard !rules.cache.isOfDeployment else { return [] }
     let databases =
-      rules.singleFile.map { [$0] } ?? (Array(kept) + unread + excluded.paths).compactMap(FileNaming.database)
+      rules.singleFile.map { [$0] } ?? (Array(kept) + unread + excluded.paths).compactMap(SQLiteUnit.database)
     return Set(databases).filter(isShared).compactMap { DatabaseUnit(including: $0, in: openTree()) }.filter {
       !$0.logs.allSatisfy(isShared)
     }
