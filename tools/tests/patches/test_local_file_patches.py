@@ -56,15 +56,19 @@ class Origin:
         copy = self.work / "compared"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(dest, copy, symlinks=True)
+        keeps = "--no-delete" in flags
         with pytest.MonkeyPatch.context() as environment:
             environment.setenv("STREAMDIFF_CACHE_DIR", "")
+            own = [*flags, "--replace"] if keeps else flags
             if self.is_repository:
-                expected = run_json("pull", copy, *self.reading, *flags)
+                expected = run_json("pull", copy, *self.reading, *own)
             else:
-                expected = self.pull(copy, *flags, "--delta=never", patches=0)
+                expected = self.pull(copy, *own, "--delta=never", patches=0)
         result = self.pull(dest, *flags, patches=patches)
         assert read_entries(dest) == read_entries(copy)
-        for field in ("root", "mode", "entries_total", "entries_changed", "entries_deleted"):
+        # Only a pull without a record reads the files that it keeps, and counts them in its root.
+        totals = ["entries_kept"] if keeps else ["root", "entries_total"]
+        for field in (*totals, "mode", "entries_changed", "entries_deleted"):
             assert result[field] == expected[field], field
         return result
 

@@ -187,8 +187,7 @@ def test_a_pull_that_is_killed_between_two_names(server, tmp_path, call):
     before = f"{own_status(server)['name']}-before"
     run("push", write_tree(tmp_path / "old", old), "--keyspace", before, server=server)
     for number in itertools.count(1):
-        dest = rewrite(tmp_path / "dest", old)
-        # The pull finds these files equal, and so takes them for its own.
+        dest = rewrite(tmp_path / "dest", {})
         run("pull", dest, "--keyspace", before, server=server)
         trace = ["strace", "-f", "-o", "/dev/null", f"--trace={call}", f"--inject={call}:signal=KILL:when={number}"]
         done = subprocess.run([*trace, BINARY, "pull", dest, "--server", server.address], capture_output=True)
