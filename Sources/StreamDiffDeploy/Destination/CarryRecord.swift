@@ -26,7 +26,7 @@ struct CarryRecord: Sendable {
   /// Whether a switch has carried the files out of this tree. Release 0.10.0 carried none.
   var isLeft: Bool = false
 
-  init() {}
+  init(built: [[UInt8]: Stamp] = [:]) { self.built = built }
 
   /// A missing or damaged record is empty.
   init(of tree: TreeName, at deployment: String) {
@@ -44,6 +44,22 @@ struct CarryRecord: Sendable {
       case .moved: moved[Array(path)] = stamp
       }
     }
+  }
+
+  /// Lists what `--check` has added to a tree.
+  /// - Parameter live: the tree with which it shares most files.
+  static func builtFiles(
+    of tree: TreeName, beside live: TreeName?, in deployment: Deployment, _ local: LocalPaths
+  ) -> [[UInt8]: Stamp] {
+    guard let root = try? deployment.open(tree) else { return [:] }
+    let others = [live].compactMap { $0.flatMap { try? deployment.open($0) } }
+    let shipped = ShippedFiles(of: tree, at: deployment.path, local)
+    let found = root.unlinkedFiles(beside: others) { local.contains($0) || PythonCache.contains($0) }
+    var built: [[UInt8]: Stamp] = [:]
+    for path in found where shipped.lacks(path) {
+      if let status = try? root.status(of: path), !status.isDirectory { built[path] = Stamp(status) }
+    }
+    return built
   }
 
   func isBuilt(_ path: [UInt8], _ status: stat) -> Bool { built[path] == Stamp(status) }

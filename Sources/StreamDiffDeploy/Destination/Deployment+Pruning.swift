@@ -119,9 +119,6 @@ extension Deployment {
   }
 
   private func setAside(from tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
-    func open(_ tree: TreeName) throws(FileError) -> RootedDirectory {
-      try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
-    }
     guard try SetAside(root: root).save(from: open(tree), named: tree, remaining: remaining.map(open), local)
     else {
       return

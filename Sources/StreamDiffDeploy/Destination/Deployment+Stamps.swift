@@ -109,6 +109,6 @@ extension Deployment {
   }
 
   private func openBase() -> RootedDirectory? {
-    base.flatMap { try? RootedDirectory(opening: TreeLocation(directory: path(of: $0))) }
+    base.flatMap { try? open($0) }
   }
 }

@@ -10,7 +10,7 @@ extension Deployment {
   /// - Parameter isChecked: whether `--check` has run, which may have added files.
   func syncScope(ofNext entries: [SealedEntry], isChecked: Bool) -> SyncScope {
     guard FileSystemJournal(of: root.root) != nil, let current, let seal = TreeSeal(of: current, at: path),
-      let live = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
+      let live = try? open(current),
       let next = try? RootedDirectory(opening: TreeLocation(directory: nextPath))
     else { return .fileSystem }
     let added = isChecked ? next.unlinkedFiles(beside: [live], skipping: { _ in false }) : []
@@ -21,8 +21,8 @@ extension Deployment {
   /// What a kept tree needs before it becomes the current one again.
   func syncScope(of proof: TreeProof, isChecked: Bool, _ local: LocalPaths) -> SyncScope {
     guard isChecked else { return SyncScope(proof.unsynced) }
-    guard let current, let live = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
-      let kept = try? RootedDirectory(opening: TreeLocation(directory: path(of: proof.name)))
+    guard let current, let live = try? open(current),
+      let kept = try? open(proof.name)
     else { return .fileSystem }
     let added = kept.unlinkedFiles(beside: [live]) { PythonCache.contains($0) || local.isShared($0) }
     return SyncScope(proof.unsynced.union(added.filter { !proof.difference.changed.contains($0) }))

@@ -143,6 +143,10 @@ package final class Deployment: Sendable {
 
   func path(of tree: TreeName) -> String { "\(path)/\(Self.place(of: tree))" }
 
+  func open(_ tree: TreeName) throws(FileError) -> RootedDirectory {
+    try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
+  }
+
   // MARK: The next tree
 
   /// Whether an earlier pull has left a tree to continue.

@@ -56,19 +56,17 @@ struct Handover {
     targetFiles = ShippedFiles(of: target, at: deployment.path, local)
     targetRecord = CarryRecord(of: target, at: deployment.path)
     from = try RootedDirectory(opening: TreeLocation(directory: place ?? deployment.path(of: files.tree)))
-    to = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: target)))
+    to = try deployment.open(target)
   }
 
   // MARK: Steps
 
   /// Call it just before the switch.
-  /// - Parameter isChecked: whether `--check` has just run in the target.
-  mutating func begin(carrying paths: [[UInt8]], isChecked: Bool) {
+  /// - Parameter built: the output of `--check`, if that has just run in the target.
+  mutating func begin(carrying paths: [[UInt8]], built: [[UInt8]: CarryRecord.Stamp]?) {
     removeStaleFiles()
     let staleLinks = targetRecord.moved.keys
-    let built = isChecked ? findBuiltFiles() : targetRecord.built
-    targetRecord = CarryRecord()
-    targetRecord.built = built
+    targetRecord = CarryRecord(built: built ?? targetRecord.built)
     if hasInodes(for: paths.count) {
       targetRecord.save(for: target, at: deployment.path)
       for path in paths { carry(path) }
@@ -123,8 +121,8 @@ struct Handover {
   /// Returns to the live tree what has moved to a tree that did not become live. It needs no disk space.
   static func takeBack(from tree: TreeName, in deployment: Deployment) {
     guard let base = deployment.base, base != tree,
-      let live = try? RootedDirectory(opening: TreeLocation(directory: deployment.path(of: base))),
-      let other = try? RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
+      let live = try? deployment.open(base),
+      let other = try? deployment.open(tree)
     else { return }
     let differing = live.unlinkedFiles(beside: [other]) { path in
       DirectoryKey.isDirectory(path) && (try? other.status(of: path))?.isDirectory != true
@@ -149,15 +147,6 @@ struct Handover {
         try? to.removeTree(path)
       }
     }
-  }
-
-  private func findBuiltFiles() -> [[UInt8]: CarryRecord.Stamp] {
-    var built: [[UInt8]: CarryRecord.Stamp] = [:]
-    let found = to.unlinkedFiles(beside: [from]) { local.contains($0) || PythonCache.contains($0) }
-    for path in found where targetFiles.lacks(path) {
-      if let status = try? to.status(of: path), !status.isDirectory { built[path] = .init(status) }
-    }
-    return built
   }
 
   private func hasInodes(for count: Int) -> Bool {

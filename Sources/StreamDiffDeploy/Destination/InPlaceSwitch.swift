@@ -56,7 +56,7 @@ struct InPlaceSwitch {
   }
 
   func linkShared(into tree: TreeName) throws(FileError) {
-    let target = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
+    let target = try deployment.open(tree)
     for entry in local.shared {
       makeDirectories(entry.parents, in: target)
       ForwardingLink.remove(at: entry.path, in: target)

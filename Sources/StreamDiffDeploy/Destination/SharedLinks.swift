@@ -161,6 +161,12 @@ package struct SharedLinks {
     }
   }
 
+  /// Whether a tree has entries of its own in the place of a link, because it was built before that path was shared.
+  static func areBlocked(_ shared: [LocalPaths.Shared], in tree: String) -> Bool {
+    guard let root = try? RootedDirectory(opening: TreeLocation(directory: tree)) else { return false }
+    return shared.contains { root.stamp(of: $0.path) != nil && !isLinked($0, in: root) }
+  }
+
   static func isLinked(_ entry: LocalPaths.Shared, in tree: RootedDirectory) -> Bool {
     (try? FileReader(tree).target(of: entry.path)) == entry.target
   }

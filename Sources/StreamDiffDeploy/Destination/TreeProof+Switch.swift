@@ -9,7 +9,7 @@ extension TreeProof {
   /// - Parameter isForCheck: whether `--check` will run, which must neither find its old output nor reach the live tree's files.
   ///   Otherwise the `Handover` replaces those, since a process may still use them.
   func removeStalePaths(in deployment: Deployment, isForCheck: Bool, _ local: LocalPaths) throws(FileError) {
-    let tree = try open(name, in: deployment)
+    let tree = try deployment.open(name)
     let record = isForCheck ? CarryRecord() : CarryRecord(of: name, at: deployment.path)
     for path in stale.reversed() {
       if DirectoryKey.isDirectory(path) {
@@ -37,7 +37,7 @@ extension TreeProof {
   /// - Returns: the first file that has changed since the proof, or cannot get the time.
   mutating func renewTimes(in deployment: Deployment) throws(FileError) -> [UInt8]? {
     guard !seal.isArchive else { return nil }
-    let tree = try open(name, in: deployment)
+    let tree = try deployment.open(name)
     let current = try? RootedDirectory(
       opening: TreeLocation(directory: Deployment.basePath(in: deployment.path)))
     var (linked, digests): ([FileStamp.Identity: stat], Set<UInt64>) = ([:], [])
@@ -94,7 +94,7 @@ extension TreeProof {
   ) {
     for other in (try? deployment.deployedTrees()) ?? [] where other != name {
       guard let seal = TreeSeal(of: other, at: deployment.path), var entries = seal.sortedEntries,
-        let tree = try? open(other, in: deployment)
+        let tree = try? deployment.open(other)
       else { continue }
       var isChanged = false
       for index in entries.indices where digests.contains(entries[index].digest) {
@@ -107,9 +107,5 @@ extension TreeProof {
       }
       if isChanged { seal.listing(entries).save(for: other, at: deployment.path, isDurable: true) }
     }
-  }
-
-  private func open(_ tree: TreeName, in deployment: Deployment) throws(FileError) -> RootedDirectory {
-    try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
   }
 }

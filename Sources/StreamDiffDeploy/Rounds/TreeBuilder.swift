@@ -150,7 +150,7 @@ struct TreeBuilder {
     var result = try await pull(to: deployment.path(of: current), isDryRun: true, through: screen)
     let generated = Set(result.changes.map(\.path))
     let bytecode = try await FileThreads.run {
-      let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: current)))
+      let tree = try deployment.open(current)
       let logs = WriteAheadFiles(in: tree, local)
       return generated.filter { !logs.mayBeOfReader($0) }
     }
@@ -357,7 +357,12 @@ struct TreeBuilder {
   }
 
   private func buildNext(in deployment: Deployment) async throws -> PullResult {
-    let (current, hasNext) = await FileThreads.run { (deployment.base, deployment.canContinueNext) }
+    let (current, hasNext) = await FileThreads.run {
+      (
+        deployment.base,
+        deployment.canContinueNext && !SharedLinks.areBlocked(local.shared, in: deployment.nextPath)
+      )
+    }
     let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
     let continues = hasNext && isSelected
     if continues { try await trees.linkExcludedFiles(since: nil, in: deployment) }

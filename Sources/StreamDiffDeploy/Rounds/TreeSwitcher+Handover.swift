@@ -25,13 +25,20 @@ extension TreeSwitcher {
     _ files: LiveFiles?, to tree: TreeName, isNew: Bool = false, in deployment: Deployment,
     _ makeCurrent: @escaping @Sendable () throws -> Void
   ) async throws {
-    guard let files, files.tree != tree else { return try await run(showing: .syncing, makeCurrent) }
+    let built = await FileThreads.run {
+      hasCheck ? CarryRecord.builtFiles(of: tree, beside: files?.tree, in: deployment, local) : nil
+    }
+    guard let files, files.tree != tree else {
+      return try await run(showing: .syncing) {
+        if let built { CarryRecord(built: built).save(for: tree, at: path) }
+        try makeCurrent()
+      }
+    }
     let paths = files.added + (isReturn ? files.databaseFiles : [])
     let begun = try await FileThreads.run {
-      var record = CarryRecord()
-      record.built = CarryRecord(of: files.tree, at: path).built
+      let record = CarryRecord(built: CarryRecord(of: files.tree, at: path).built)
       var handover = try Handover(of: files, to: tree, in: deployment, local, .init(record: record))
-      handover.begin(carrying: paths, isChecked: hasCheck)
+      handover.begin(carrying: paths, built: built)
       return handover.progress
     }
     do {
@@ -65,7 +72,7 @@ extension TreeSwitcher {
     guard deployment.current != tree else { return }
     Handover.takeBack(from: tree, in: deployment)
     // A pull may discard the next tree, so everything must have left it.
-    guard isNew, let root = try? RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree))),
+    guard isNew, let root = try? deployment.open(tree),
       progress.record.moved.keys.allSatisfy({ ForwardingLink.exists(at: $0, in: root) })
     else { return }
     try? deployment.unname(tree)
