@@ -129,18 +129,19 @@ def check_former_repository(work: Path, old: Path) -> None:
 
 
 def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
-    """This build keeps what was added to the former release's tree. That release continues, and leaves it alone."""
+    """This build carries what was added to the former release's tree. That release sets it aside, where it stays."""
     with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--keep=1", "--delete-anyway"]
         for number, binary in enumerate((old, new, old, new), start=1):
             machine.publish(release(1, SIZE) | {"number": b"%d" % number})
             result = json.loads(run(*machine.arguments(), server=server, binary=binary).stdout)
             if number == 1:
-                (machine.current / "upload").write_bytes(b"only copy")
+                (machine.current / "uploads").mkdir()
+                (machine.current / "uploads/photo").write_bytes(b"only copy")
                 continue
             require(result["bytes_received"] < SIZE // 10, f"v{number} was downloaded whole")
-            kept = list(read_tree(machine.dest / "set-aside").values())
-            require(kept == [b"only copy"], f"after v{number}, these files are set aside: {kept}")
+            place = machine.current if number == 2 else machine.dest / "set-aside"
+            require(b"only copy" in read_tree(place).values(), f"after v{number}, {place} lacks the upload")
 
 
 def check_previous_link(work: Path, old: Path, new: Path) -> None:

@@ -216,14 +216,11 @@ def test_a_revert_passes_the_guard_but_other_deletions_do_not(site, server, tmp_
         # Without --accept-loss, the other group would hold the machine before the guard does.
         site.pull("--exclude=local", "--accept-loss", source=second, code=5)
     site.pull("--stop-on-mass-deletion", "--exclude=local", code=5)
-    uploads = write_tree(site.current / "uploads", {f"{number}": b"1" for number in range(20)})
-    assert "no pull wrote them" in site.pull("--exclude=local", code=5).stderr
-    shutil.rmtree(uploads)
     assert site.live() == 2
 
     site.pull("--exclude=local", "--dry-run")
     site.pull("--exclude=local")
-    assert read_tree(site.current) == release(1) | {"local": b"mine"}
+    assert read_tree(site.current) == release(1) | {"local": b"mine", "stray": b"1"}
     site.push({})
     site.pull("--exclude=local", code=5)
     run("drop", "default", "--yes", server=server)

@@ -97,7 +97,9 @@ def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
     result = machine.result(2)
     assert (result["exec_failure"], result["rolled_back"]) == ("exit code 1", True)
     assert (machine.current / "data/row").read_bytes() == b"migrated"
-    assert {name: value for name, value in read_tree(machine.current).items() if name != "data"} == release(1) | local
+    assert {name: value for name, value in read_tree(machine.current).items() if name != "data"} == release(
+        1
+    ) | local | {"stray": b""}
 
     machine.restart()
     machine.says("switched back to v1 and waits for another version")
@@ -197,9 +199,10 @@ def test_a_command_that_is_ended_causes_no_rollback(machine):
 def test_going_back_to_a_kept_tree_costs_no_download(machine, pushing):
     machine.flags += ["--exclude=.env"]
     machine.deploy(release(1, 300_000), *pushing)
-    first = write_tree(machine.current.resolve(), {"stray": b""})
+    first = machine.current.resolve()
     machine.deploy(release(2, 300_000) | {f"more/{number}": b"%d+" % number for number in range(20)}, *pushing)
     write_tree(machine.current, {".env": b"secret"})
+    (first / "stray").mkdir()
     served = (machine.current / "number").stat().st_mtime_ns
     machine.move(1)
     machine.sync()
@@ -221,11 +224,12 @@ def test_a_return_to_a_kept_tree_takes_no_edit_and_loses_no_upload(machine, hide
     edited.write_bytes(bytes(times.st_size))
     if hides_time:
         os.utime(edited, ns=(times.st_atime_ns, times.st_mtime_ns))
-    uploads = write_tree(machine.current.resolve() / "uploads", {f"{number}": b"mine" for number in range(20)})
+    uploads = {f"uploads/{number}": b"mine" for number in range(20)}
+    write_tree(machine.current, uploads)
     machine.move(1)
     machine.sync()
     machine.result(1)
-    assert read_tree(machine.current) == release(1) and len(read_tree(uploads)) == 20
+    assert read_tree(machine.current) == release(1) | uploads
 
 
 @only("follower")

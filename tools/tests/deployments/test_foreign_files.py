@@ -1,7 +1,11 @@
-"""No sequence of releases, rollbacks, pulls, kills and full disks loses a file that StreamDiff has not written."""
+"""No sequence of releases, rollbacks, pulls, kills and full disks loses a file that StreamDiff has not written.
+
+A file that the application has written to the live tree stays at its path, and one that it has deleted stays away.
+"""
 
 import collections
 import contextlib
+import os
 import random
 import shutil
 import signal
@@ -23,6 +27,11 @@ LIFTS = {".streamdiffholds": b"leave /*\nleave *.db\n"}
 FLAGS = ["--exclude=*.env", "--shared=data", "--disposable=/cache/"]
 
 
+def is_usable(folder):
+    """An old tree's link may lead to a tree that is gone."""
+    return folder.is_dir() or not os.path.lexists(folder)
+
+
 class History:
     """A deployment and a plain copy on one small disk, and the files that an application has written to them."""
 
@@ -36,6 +45,8 @@ class History:
         self.versions = {}
         self.in_deployment = {}
         self.in_copy = {}
+        self.in_live_tree = {}
+        self.deleted = []
         self.seen = collections.Counter()
 
     def publish(self, lifts):
@@ -58,7 +69,7 @@ class History:
         return path.read_bytes()
 
     def new_file(self, tree, folders):
-        folder = self.chance.choice([each for each in folders if not (tree / each).is_file()])
+        folder = self.chance.choice([each for each in folders if is_usable(tree / each.split("/")[0])])
         name = f"{folder}/own-{self.chance.randrange(10**9)}{self.chance.choice(['', '.jpg', '.env', '.db'])}"
         content = self.content(name)
         write_tree(tree, {name: content})
@@ -67,10 +78,20 @@ class History:
     def write(self):
         """A process of the former version may still write to its tree."""
         tree = self.chance.choice([self.current, self.current, *sorted(self.deployed.glob("trees/0*"))])
-        name, content = self.new_file(tree, [".", "lib", "media", "uploads/2026", "data"])
+        name, content = self.new_file(tree, [".", "lib", "media", "uploads/2026", "plugin", "data"])
         self.in_deployment[name] = content
+        # A version may claim `media`, or leave a database.
+        if tree == self.current and not name.startswith("media") and not name.endswith(".db"):
+            self.in_live_tree[name] = content
         name, content = self.new_file(self.copy, [".", "lib", "media", "uploads/2026"])
         self.in_copy[name] = content
+
+    def delete(self):
+        if self.in_live_tree:
+            name = self.chance.choice(list(self.in_live_tree))
+            (self.current / name).unlink()
+            del self.in_live_tree[name], self.in_deployment[name]
+            self.deleted.append(name)
 
     def edit(self):
         """Edits a shipped file, which several trees may share."""
@@ -90,7 +111,7 @@ class History:
         done = subprocess.run([str(word) for word in words], capture_output=True, text=True, timeout=120)
         assert done.returncode in (0, 1, 2, 5, -signal.SIGKILL), done.stderr
         self.seen["killed"] += done.returncode == -signal.SIGKILL
-        self.seen["full"] += "is full" in done.stderr or "No space" in done.stderr or "disk lacks" in done.stderr
+        self.seen["full"] += "is full" in done.stderr or "No space" in done.stderr
         self.seen["held"] += "SQLite database" in done.stderr
         return done
 
@@ -100,7 +121,7 @@ class History:
 
     def pull_and_kill(self):
         for command in self.commands():
-            call = self.chance.choice(["renameat", "unlinkat", "linkat", "mkdirat", "fsync"])
+            call = self.chance.choice(["renameat", "renameat2", "symlinkat", "unlinkat", "linkat", "mkdirat", "fsync"])
             injection = f"-einject={call}:signal=KILL:when={self.chance.randint(1, 8)}"
             self.run(command, ["strace", "-f", "-o/dev/null", f"-etrace={call}", injection])
 
@@ -116,6 +137,11 @@ class History:
         copy = read_tree(self.copy)
         lost += [name for name, content in self.in_copy.items() if copy.get(name.removeprefix("./")) != content]
         assert not lost, f"after step {step}"
+        live = {
+            name: (self.current / name).read_bytes() for name in self.in_live_tree if (self.current / name).exists()
+        }
+        assert live == self.in_live_tree, f"after step {step}"
+        assert not [name for name in self.deleted if (self.current / name).exists()], f"after step {step}"
 
 
 @pytest.mark.main_rows("1", "2")
@@ -128,7 +154,7 @@ def test_every_foreign_file_is_found_whole(tmp_path, server, small_disk, seed):
         history.pull()
         for step in range(STEPS):
             for _ in range(chance.randrange(3)):
-                chance.choice([history.write, history.write, history.edit])()
+                chance.choice([history.write, history.write, history.write, history.edit, history.delete])()
             change = chance.random()
             if change < 0.6:
                 history.publish(lifts=change < 0.4)

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import shutil
 import sqlite3
 import subprocess
 import sys
@@ -69,14 +68,14 @@ def live(machine):
 def test_a_database_holds_a_newer_version_until_the_printed_line_is_published(once):
     once.flags += ["--keep=1", "--delete-anyway", "--exclude=.*"]
     pull(once, 1)
-    orders = make_database(once.current / "var/my orders")
+    orders = make_database(once.current / "lib/my orders")
     first = once.current.resolve()
     assert not pull(once) and once.current.resolve() == first
-    said = pull(once, release(2) | {".streamdiffignore": b"*.db\n/var\n"}, code=5)
-    assert "database var/my orders" in said
+    said = pull(once, release(2) | {".streamdiffignore": b"*.db\n"}, code=5)
+    assert "database lib/my orders" in said
     assert re.search(f"For the publisher: .*{LIFTS}.* On the machine: .*--shared", said), said
-    assert "is invalid: line 1" in pull(once, release(2) | {LIFTS: b"/var/my orders"}, code=5)
-    pull(once, release(2) | {LIFTS: b"leave /*\nleave /var/"}, code=5)
+    assert "is invalid: line 1" in pull(once, release(2) | {LIFTS: b"/lib/my orders"}, code=5)
+    pull(once, release(2) | {LIFTS: b"leave /*\nleave /lib/"}, code=5)
     assert once.current.resolve() == first
     pull(once, release(3) | lifting(said))
     assert read_tree(once.current) == release(3) and list(read_tree(once.dest / "set-aside").values()) == [orders]
@@ -110,10 +109,9 @@ def test_content_that_the_machine_has_run_passes_under_any_number(once):
     (once.current / "settings.json").unlink()
     (once.current / "settings.json").write_bytes(b"replaced the link")
     orders = make_database(once.current / "orders.db")
-    write_tree(once.current, {f"uploads/{number}": b"%d" % number for number in range(20)})
     pull(once, 1)
-    assert read_tree(once.current) == release(1)
-    assert {orders, b"replaced the link"} <= set(read_tree(once.dest / "set-aside").values())
+    assert read_tree(once.current) == release(1) | {"orders.db": orders}
+    assert list(read_tree(once.dest / "set-aside").values()) == [b"replaced the link"]
 
 
 def test_an_excluded_database_holds_only_the_next_version(follower, server):
@@ -146,47 +144,28 @@ def test_a_lifted_excluded_database_with_a_log_never_has_two_names(once):
         assert database.execute("select * from t").fetchall() == [(7,)]
 
 
-def test_the_other_holds_print_lines_that_lift_them(once):
+def test_data_in_the_place_of_a_shared_link_holds_until_the_printed_line_is_published(once):
     once.flags += ["--shared=settings.json", "--keep=1"]
     pull(once, 1)
-    own = {f"session-{number}": b"%d" % number for number in range(20)}
-    write_tree(once.current, own)
-    pull(once, release(2) | lifting(pull(once, 2, code=5)))
     (once.current / "settings.json").unlink()
     (once.current / "settings.json").write_bytes(b"replaced the link")
     pull(once, release(3) | lifting(pull(once, 3, code=5)))
     assert live(once) == 3 and (once.current / "settings.json").is_symlink()
-    assert set(read_tree(once.dest / "set-aside").values()) == {*own.values(), b"replaced the link"}
+    assert set(read_tree(once.dest / "set-aside").values()) == {b"replaced the link"}
 
 
 @kinds("server", "repository")
-def test_data_that_leaves_no_room_is_deleted_only_by_the_printed_line(once, small_disk):
+def test_data_that_leaves_no_room_is_deleted_only_by_a_line(once, small_disk):
     once.dest = small_disk(5) / "dest"
-    once.flags += ["--keep=1", "--delete-anyway"]
     pull(once, 1)
     own = {"uploads/2026/video": b"v" * 3_000_000, "notes": b"small"}
     write_tree(once.current, own)
     pull(once, 2)
-    said = pull(once, release(3, 2_500_000), code=5)
-    assert "uploads/2026/video" in said and set(read_tree(once.dest / "set-aside").values()) == set(own.values())
-    pull(once, release(3, 2_500_000) | lifting(said))
-    assert live(once) == 3 and list(read_tree(once.dest / "set-aside").values()) == [b"small"]
-
-
-def test_health_warns_before_the_machine_holds_for_room(follower, server, small_disk):
-    follower.dest = small_disk(6) / "dest"
-    follower.flags += ["--keep=1", "--delete-anyway"]
-    follower.deploy(1)
-    write_tree(follower.current, {"uploads/video": b"v" * 3_300_000})
-    follower.deploy(2)
-    warning = "may soon leave no room for a release"
-    follower.wait(lambda: warning in run("health", follower.keyspace, server=server).stdout, "the warning")
-    follower.publish(release(3, 4_000_000))
-    follower.reports("failed", "held")
-    assert "delete /uploads/video" in run("health", follower.keyspace, server=server, codes=(1,)).stdout
-    shutil.rmtree(follower.dest / "set-aside")
-    follower.result(3)
-    follower.wait(lambda: not follower.warnings(), "the end of the warnings")
+    pull(once, release(3, 2_500_000), code=1)
+    assert read_tree(once.current) == release(2) | own
+    third = release(3, 2_500_000) | {LIFTS: b"delete /uploads/"}
+    assert "deleted uploads/2026/video" in pull(once, third)
+    assert read_tree(once.current) == third | {"notes": b"small"}
 
 
 @pytest.mark.parametrize("files", [0, 500])
@@ -209,7 +188,8 @@ def test_large_files_of_the_application_are_not_read_and_block_nothing(follower,
     write()
     follower.move(1)
     follower.result(1)
-    assert read_tree(follower.current) == release(1) | shipped
+    assert read_tree(follower.current, lambda path: path.name in ("app.log", "core")) == release(1) | shipped
+    assert (follower.current / "core").stat().st_size == 300 << 30
     assert usage(follower.pull.process.pid).read < size // 2
 
 

@@ -113,8 +113,11 @@ def test_a_tree_in_doubt_is_built_anew(once, doubt):
     mode = (kept / "number").stat().st_mode
     DOUBTS[doubt](kept)
     move(once, 1)
-    assert once.current.resolve() != kept and read_tree(once.current) == release(1)
-    assert (once.current / "number").stat().st_mode == mode and not (once.current / "new").exists()
+    late = {"lib/upload": b"data"} if doubt == "added file" else {}
+    assert once.current.resolve() != kept and (once.current / "number").stat().st_mode == mode
+    once.flags += ["--keep=1"]
+    move(once, 1)
+    assert read_tree(once.current) == release(1) | late
 
 
 def test_an_edit_during_the_download_of_the_next_version_is_repaired(tmp_path, server):

@@ -149,10 +149,23 @@ def test_a_set_id_file_of_an_old_tree_loses_its_bits_or_is_named(deploy, tmp_pat
 
 def test_a_database_whose_status_is_denied_holds_a_release(deploy, tmp_path):
     deploy()
-    live = write_tree((tmp_path / "dest/current").resolve(), {"var/orders.db": b"SQLite format 3\0".ljust(512)})
-    give_away(live / "var")
-    (live / "var").chmod(0o744)
-    assert "SQLite database var/orders.db" in deploy(code=5)
+    live = write_tree((tmp_path / "dest/current").resolve(), {"a/orders.db": b"SQLite format 3\0".ljust(512)})
+    give_away(live / "a")
+    (live / "a").chmod(0o744)
+    assert "SQLite database a/orders.db" in deploy(code=5)
+
+
+def test_a_file_of_another_user_is_carried_and_a_directory_holds_unless_it_has_logs(deploy, tmp_path):
+    deploy()
+    live = write_tree(tmp_path / "dest/current", {"settings": b"mine", "logs/today": b"line"})
+    give_away(live / "settings", live / "logs")
+    assert "could not carry these files on this machine: logs/. " in deploy()
+    assert (live / "settings").owner() == OTHER and not (live / "settings").is_symlink()
+    give_away(write_tree(live / "uploads", {"photo": b"photo"}))
+    said = deploy(code=5)
+    assert "'leave /uploads/'" in said and "--shared uploads" in said
+    write_tree(tmp_path / "source", {".streamdiffholds": b"leave /uploads/"})
+    deploy()
 
 
 def test_the_lock_file_that_root_makes_belongs_to_the_owner_of_the_deployment(deploy, server, tmp_path):

@@ -16,7 +16,7 @@ from deployed_machine import Machine
 from file_trees import read_tree
 from local_files import write_tree
 from shared_server import own_keyspace
-from streamdiff_tools import BINARY, run, wait_until
+from streamdiff_tools import BINARY, run
 
 server = own_keyspace
 
@@ -116,8 +116,6 @@ def test_changes_of_the_current_tree_after_the_preparation_are_undone(machine):
         (1, lambda: (tree / "d1/f1").chmod(0o600)),
         (1, lambda: (write_tree(tree, {"new": b"other"}) / "new").replace(tree / "d2/f2")),
         (1, lambda: (tree / "d3/f3").unlink()),
-        # The next tree never gets added files, so the pull has nothing to delete.
-        (0, lambda: write_tree(tree, {"d0/added": b"", "d1/deep/er/added": b""})),
         (0, lambda: (tree / "d2").chmod(0o700)),
     ]
     for number, (count, change) in enumerate(changes, 2):
@@ -141,14 +139,14 @@ def test_changes_of_the_spare_tree_never_go_live(machine):
     assert len(os.listdir(machine.dest / "trees")) == 2
 
 
-def test_the_deletion_guard_counts_files_that_were_added_after_the_preparation(machine):
+def test_files_that_were_added_after_the_preparation_are_carried(machine):
     machine.deploy(release(1))
-    assert spares(machine)
-    own = {f"d0/own{index}": b"only copy %d" % index for index in range(2 * FILES)}
+    own = {f"d0/own{index}": b"only copy %d" % index for index in range(2 * FILES)} | {"d1/deep/er/added": b""}
     write_tree(machine.current, own)
-    machine.publish(release(2))
-    wait_until(lambda: "no pull wrote them" in machine.pull.stderr.read_text(), 90, "the refusal")
-    assert read_tree(machine.current) == release(1) | own
+    for number in (2, 3):
+        assert deploy_from_spare(machine, release(number))["entries_changed"] == 1
+        assert read_tree(machine.current) == release(number) | own
+        assert read_tree(*spares(machine)) == release(number)
 
 
 def test_local_paths_are_linked_only_for_a_switch(machine):
@@ -182,12 +180,12 @@ def test_a_rollback_in_doubt_turns_the_spare_tree_into_the_kept_one(machine):
     deploy_from_spare(machine, second)
     withdrawn = machine.current.resolve()
     inode = spares(machine)[0].stat().st_ino
-    (kept / "added").touch()
+    (kept / "added").mkdir()
     machine.move(1)
     assert machine.result(1)["entries_changed"] == 5
     assert machine.current.stat().st_ino == inode and machine.current.resolve() != kept
     assert read_tree(machine.current) == first and read_tree(withdrawn) == second
-    run("verify", machine.current, "--at", "v1", server=machine.server)
+    run("verify", machine.current, "--at", "v1", "--exclude=added", server=machine.server)
     deploy_from_spare(machine, release(3))
     assert read_tree(machine.current) == release(3)
 

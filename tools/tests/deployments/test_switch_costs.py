@@ -4,6 +4,7 @@ import collections
 import os
 import re
 import shutil
+import subprocess
 
 import pytest
 
@@ -19,6 +20,7 @@ server = own_keyspace
 
 # A smaller tree gets no spare one.
 FILES = 500
+OWN = {"uploads/photo": b"photo", "d1/settings": b"settings"}
 
 
 def release(number, files=FILES):
@@ -118,9 +120,19 @@ def test_an_edit_next_to_a_link_or_an_unlink_is_undone(tmp_path, server, files):
 
 
 def describe(tree):
-    paths = {name: tree / name for name in read_entries(tree)}
+    """Just before a switch, the application's directory is a link."""
+
+    def is_own(path):
+        return path.name in ("uploads", "settings")
+
+    own = {name: (tree / name).read_bytes() for name in OWN if (tree / name).exists()}
+    paths = {name: tree / name for name in read_entries(tree, is_own)}
     modes = {name: path.lstat().st_mode for name, path in paths.items()}
-    return read_tree(tree), modes, {name: path.readlink() for name, path in paths.items() if path.is_symlink()}
+    return (
+        read_tree(tree, is_own) | own,
+        modes,
+        {name: path.readlink() for name, path in paths.items() if path.is_symlink()},
+    )
 
 
 class PowerCuts:
@@ -136,6 +148,8 @@ class PowerCuts:
         self.start()
         self.publish(1)
         machine.result(1)
+        write_tree(machine.current, OWN)
+        subprocess.run(["sync", "-f", machine.dest], check=True)
         self.live = 1
         self.trees = {1: describe(machine.current.resolve())}
         self.steps.mkdir()
@@ -176,7 +190,7 @@ class PowerCuts:
         self.cuts.append((f"v{number} at the end", self.disk.cut_power(), {number}))
         self.live = number
         self.trees[number] = describe(self.machine.current.resolve())
-        assert self.trees[number][0] == release(number, self.files) | {"checked": b"%d" % number}
+        assert self.trees[number][0] == release(number, self.files) | OWN | {"checked": b"%d" % number}
 
     def broken_steps(self):
         self.machine.kill()

@@ -94,6 +94,7 @@ def test_a_full_disk_blocks_no_rollback_and_loses_no_excluded_file(machine, ext4
     gate = start_failing(machine, release(2) | {"new/page": b"2"})
     (machine.current / "gone.env").unlink()
     local = {"b.env": b"added", "new/c.env": b"nested", "cache/0": b"0", "cache/deep/1": b"1"}
+    local |= {"uploads/photo": b"photo", "new/settings": b"settings"}
     write_tree(machine.current, {name: content for name, content in local.items() if name != "cache/0"})
     replace(machine.current / "a.env", b"new")
     fill(machine, ext4, resource)
@@ -123,7 +124,7 @@ def test_a_tag_goes_back_on_a_full_disk(machine, ext4):
     machine.deploy(1)
     first = machine.current.resolve()
     machine.deploy(2)
-    local = {".env": b"secret", "new/deep/.env": b"nested"}
+    local = {".env": b"secret", "new/deep/.env": b"nested", "uploads/photo": b"photo", "lib/settings": b"mine"}
     write_tree(machine.current, local)
     fill(machine, ext4)
     machine.move(1)
@@ -322,10 +323,11 @@ def test_what_python_writes_voids_nothing_and_reaches_no_other_tree(machine):
     assert len(bytecode(machine.current)) == 12 and not shipped.items() & bytecode(machine.current).items()
     machine.sync()
     assert not machine.result(1)["switched"]
-    # The way back then links a new tree.
-    (machine.current / "added").touch()
+    good = machine.current.resolve()
 
     gate = start_failing(machine, second)
+    # The way back then links a new tree.
+    os.mkfifo(good / "control")
     assert read_tree(machine.current) == second
     gate.unlink()
     assert machine.result(2)["rolled_back"] and "edited" not in machine.pull.stderr.read_text()

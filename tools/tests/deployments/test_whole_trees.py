@@ -328,8 +328,11 @@ def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
         pytest.skip("needs the right to mount")
     try:
         site.push(release(2))
+        assert "'leave /d0/photo'" in site.pull("--keep", "1", code=5)["refused"]
+        lines = {".streamdiffholds": b"delete /d0/photo"}
+        site.push(lines)
         site.pull("--keep", "1")
-        assert read_tree(site.current) == release(2)
+        assert read_tree(site.current) == release(2) | lines
         assert read_tree(uploads) == {"photo": b"only copy"}
         # The mount is set aside, and keeps no later tree.
         site.push(release(3))

@@ -197,7 +197,7 @@ def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_pat
         assert origin.deploy(dest, *flags, patches=1).get("requests", 3) == 3
         assert read_tree(current.resolve()).items() >= (release(number) | LOCAL).items()
         assert (current / "var/uploads/photo").read_bytes() == b"photo"
-        assert not (current / "stray").exists() and not (current / "d1/cache/a.pyc").exists()
+        assert (current / "stray").exists() and not (current / "d1/cache/a.pyc").exists()
     tree = current.resolve()
     origin.push(release(3) | {"build.log": b"excluded"})
     origin.deploy(dest, *flags, patches=int(origin.is_repository))

@@ -1,4 +1,4 @@
-"""A release's DEST that has set an application's upload aside, and holds the next version for a SQLite database."""
+"""A release's DEST that has set an application's file aside, and holds the next version for a SQLite database."""
 
 import contextlib
 import sqlite3
@@ -31,7 +31,8 @@ def record(folder, work):
     with Server(work / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}) as server:
         publish(work, server, 1)
         deploy(work, server)
-        write_tree(work / "dest/current", {"uploads/photo": UPLOAD})
+        # No switch carries an edit.
+        write_tree(work / "dest/current", {"lib/0": UPLOAD})
         publish(work, server, 2)
         deploy(work, server)
         assert list(read_tree(work / "dest/set-aside").values()) == [UPLOAD]

@@ -163,7 +163,7 @@ def sealed_tree(host):
     assert [each["version"] for each in host.run_json("version log --keyspace=site --login")["versions"]] == [4, 3]
     host.start(UNIT)
     host.await_log("switched back to v2")
-    assert read_tree(host.current) == files(2)
+    assert read_tree(host.current) == files(2) | {"stray": b""}
 
 
 PARTS = [setup_and_tokens, unit_and_dest, sealed_tree]

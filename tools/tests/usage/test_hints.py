@@ -119,7 +119,9 @@ def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, 
         first.wait_until(first.lines, "the first round")
     assert pull(f"{name}:stable") == pull(name, *default) == ""
     for more in ([f"{name}:missing"], [f"{name}:canary", "--dry-run"], [name, "--at=@newest"]):
-        assert "web followed channel stable before" in pull(*more)
+        said = pull(*more)
+        assert "web followed channel stable before" in said
+    assert (":stable after the keyspace" if verb == "deploy" else "--at stable") in said
     assert pull(name, "--at=@newest") == ""
 
 
