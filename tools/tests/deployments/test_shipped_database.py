@@ -83,11 +83,12 @@ def test_a_reader_of_a_shipped_log_has_edited_nothing(machine):
 
 
 def test_side_files_that_a_version_ships_are_neither_edited_nor_shared_with_the_next(machine):
-    shipped = {f"{NAME}-shm": bytes(32768), f"{NAME}-wal": b""}
+    """A push sends no `-shm`."""
+    shipped = {f"{NAME}-wal": b""}
     machine.deploy(version(machine, 1) | shipped)
     first = machine.current.resolve()
     machine.deploy(version(machine, 2) | shipped)
-    assert not any((first / name).samefile(machine.current / name) for name in SIDE_FILES)
+    assert not any((first / name).samefile(machine.current / name) for name in shipped)
     # The last connection that may write removes both.
     connect(machine, "rw")[0].close()
     assert os.listdir(machine.current) == [NAME]

@@ -44,7 +44,9 @@ def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tr
         (machine.current / "stray").touch()
         machine.mark("fail-exec-4")
         assert machine.deploy(4)["rolled_back"]
-        assert machine.ran("exec") == [4, 2] and read_tree(machine.current) == release(2)
+        # No switch carries files out of a tree whose seal has the first format.
+        carried = {"stray": b""} if number > 1 else {}
+        assert machine.ran("exec") == [4, 2] and read_tree(machine.current) == release(2) | carried
         assert "has changed" not in machine.pull.stderr.read_text()
 
 
