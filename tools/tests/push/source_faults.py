@@ -146,7 +146,7 @@ def directories(server, work):
                 before(source)
             with late_proxy(server, lambda: late(source)) if late else contextlib.nullcontext(server) as target:
                 done = push(source, name, target, *flags, **keywords)
-            (source / "d").exists() and (source / "d").chmod(0o755)
+            (source / "d").is_dir() and (source / "d").chmod(0o755)
             where = f"{what} {flags}"
             if what in ("directory gone after the scan", "directory become a file") and not flags:
                 require(done.returncode == 5 and "--delete-anyway" in done.stderr, f"{where}: {done}")
