@@ -88,7 +88,7 @@ def test_without_a_lease_a_file_that_has_just_shrunk_counts_as_open(source, serv
     monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, SHIMS / "no_leases.c")))
     write_tree(source, {"dump.sql": b"half", "page": b"9", "new": b"new"})
     wait_until_cacheable()
-    # The second push finds the file in its cache.
+    # The scan cache must not hide the file from the second push.
     assert held(server, source) == held(server, source) == ["dump.sql"]
     assert pulled(server, tmp_path) == read_tree(source) | {"dump.sql": FILES["dump.sql"]}
     assert "dump.sql has become shorter" in run("push", source, "--atomic", server=server, codes=(5,)).stderr

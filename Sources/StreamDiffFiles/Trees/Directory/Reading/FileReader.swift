@@ -56,8 +56,13 @@ package struct FileReader: ~Copyable {
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       if tree.secrets == nil { confirmed = written.confirm(file, current.stamp) }
       entry = DirectoryEntry(current, content: .file(confirmed ?? FileContent(pieces: [])))
-      entry.wasOpenForWriting = tree.asksForWriters && file.isOpenForWriting
-      entry.isCacheable = level != .none && !entry.wasOpenForWriting
+      let writers = tree.asksForWriters ? file.writers : .nobody
+      // A network file system refuses a lease for other reasons too.
+      entry.wasOpenForWriting = writers == .somebody && !DirectoryWatcher.isShared(file)
+      // The next push must test a file again that may still be open.
+      let written = min(current.stamp.changed, current.stamp.modified)
+      let mayBeOpen = writers != .nobody && UnfinishedFile.age(of: written) < UnfinishedFile.idleTime
+      entry.isCacheable = level != .none && !entry.wasOpenForWriting && !mayBeOpen
       entry.showsMappedWrites = level == .allWrites
       if found.attributes == nil {
         let list = try file.accessList(path: tree.display(path))

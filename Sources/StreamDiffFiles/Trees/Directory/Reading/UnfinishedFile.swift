@@ -87,9 +87,12 @@ extension DirectorySource {
     }
     if recent.count > limit { recent.sort { $0.time > $1.time } }
     guard let tree = try? RootedDirectory(opening: location) else { return [] }
-    let files = (open + recent.prefix(limit).map(\.entry)).compactMap {
-      UnfinishedFile($0, in: tree, watchedBy: watched)
+    let newest = recent.prefix(limit).map(\.entry).filter { entry in
+      // A cacheable file had no writer when it was read, so a limited test opens it only if it has changed.
+      limit == .max || !entry.isCacheable
+        || entry.stamp != (try? tree.status(of: entry.path)).map(FileStamp.init)
     }
+    let files = (open + newest).compactMap { UnfinishedFile($0, in: tree, watchedBy: watched) }
     let doubtful = files.filter { !$0.entry.wasOpenForWriting }.compactMap(\.entry.stamp?.changed)
     watched?.checkedUntil = min(doubtful.min() ?? .max, recentTime)
     return files
