@@ -12,6 +12,9 @@ extension OpenFile {
   private static let setLease: Int32 = 1024
   private static let setSignal: Int32 = 10
 
+  /// False also if the kernel does not tell. A network file system refuses a lease for other reasons too.
+  var isOpenForWriting: Bool { writers == .somebody && !DirectoryWatcher.isShared(self) }
+
   /// The kernel refuses a read lease exactly while some process has the file open for writing (fcntl(2)).
   var writers: Writers {
     // A writer that opens the file meanwhile breaks the lease. SIGURG, unlike SIGIO, does not end this process.
