@@ -191,7 +191,8 @@ import Testing
     }
   }
 
-  @Test("a pull deletes only what an earlier one wrote, and names the other files until it has a record")
+  @Test(
+    "a pull deletes only what an earlier one wrote, and names the other files until the caller has decided")
   func keptFiles() async throws {
     try write(["a", "b", "old"], in: source)
     try write(["a", "mine"], in: copy)
@@ -201,6 +202,11 @@ import Testing
       _ = try await client.push(source)
       let first = try await client.pull(to: copy, options: options)
       #expect(first.kept == 1 && first.unknownFiles == [Array("mine".utf8)])
+      var replacing = options
+      replacing.deletions = .none
+      replacing.replacesOtherFiles = true
+      try Data("edited".utf8).write(to: URL(fileURLWithPath: copy + "/b"))
+      #expect(try await client.pull(to: copy, options: replacing).summary.entriesChanged == 1)
       try FileManager.default.removeItem(atPath: source + "/old")
       _ = try await client.push(source)
       let second = try await client.pull(to: copy, options: options)

@@ -124,6 +124,15 @@ def test_a_pull_without_a_record_changes_nothing_beside_a_file_that_differs(site
     assert site.files() == (held if "exclude" in flag else PAGES) | {"new": b"new"}
 
 
+def test_a_first_pull_into_a_home_directory_does_not_meet_its_own_record(site, monkeypatch):
+    site.push(PAGES | {"old": b"old"})
+    site.dest.mkdir()
+    monkeypatch.setenv("XDG_STATE_HOME", str(site.dest / ".local/state"))
+    assert counts(site.pull()) == (0, 0, 0)
+    site.push(PAGES)
+    assert counts(site.pull()) == (1, 1, 0)
+
+
 def test_a_follower_without_a_record_keeps_a_file_that_differs(site):
     site.push(PAGES | {"config": b"the template"})
     write_tree(site.dest, {"config": b"the only copy"})

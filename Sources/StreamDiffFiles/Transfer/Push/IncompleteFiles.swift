@@ -35,13 +35,13 @@ struct IncompleteFiles: Sendable {
   private static let examinedFiles: Int = 256
 
   private let source: DirectorySource
-  private let databases: DatabaseUnits
+  private let databases: SourceDatabases
   let unfinished: [UnfinishedFile]
 
   /// Blocks.
   /// - Parameter examinesAll: tests every recent file.
   init(in source: DirectorySource, allowing allowed: Set<Danger>, examinesAll: Bool) {
-    let databases = DatabaseUnits(in: source, holdsNone: allowed.contains(.databases))
+    let databases = SourceDatabases(in: source, holdsNone: allowed.contains(.databases))
     let files =
       allowed.contains(.openFiles)
       ? [] : source.unfinishedFiles(limit: examinesAll ? .max : Self.examinedFiles)

@@ -96,9 +96,7 @@ public final class DirectorySink: SyncSink {
       let borrowed =
         rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: access)
       let lock = try DestinationLock(location, isDryRun: rules.isDryRun, under: rules.claim)
-      scope?.load {
-        rules.records?.open(for: location, lock.root, rules)?.read().paths(in: rules.exclusions.selection)
-      }
+      scope?.load { rules.records?.paths(in: location, lock.root, rules.exclusions.selection) }
       return (location, borrowed, lock)
     }
     let options = ScanOptions(

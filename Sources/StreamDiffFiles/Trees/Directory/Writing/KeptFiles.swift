@@ -222,7 +222,7 @@ struct KeptFiles: Sendable {
     var hasAdopted = hasAdopted
     for path in record.touched + irregular.map(\.entry.path) {
       if let entry = shared.entry(path) {
-        let isWritten = origin(of: path, holding: entry).isPullsOwn
+        let isWritten = path.isEmpty || origin(of: path, holding: entry).isPullsOwn
         changes.append(.recording(entry, as: isWritten ? .pulled : .adopted))
         if !isWritten { hasAdopted = true }
       } else if let entry = kept[path], origin(of: path, holding: entry).isPullsOwn {

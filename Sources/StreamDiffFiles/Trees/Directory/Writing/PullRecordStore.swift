@@ -61,6 +61,13 @@ struct PullRecordStore: Sendable {
     }
   }
 
+  /// See `RecordedFiles.paths`. It creates no record, which the scan of a home directory would find.
+  func paths(in location: TreeLocation, _ root: OpenFile, _ selection: PathSelection?) -> Set<UInt64>? {
+    var rules = PullRules()
+    rules.isDryRun = true
+    return open(for: location, root, rules)?.read().paths(in: selection)
+  }
+
   /// - Returns: `nil` if the destination is missing or empty, and so has nothing to lose.
   func origin(of path: String) -> String? {
     let names = try? RootedDirectory(opening: TreeLocation(directory: path)).names(in: [])

@@ -4,7 +4,7 @@ import StreamDiffCore
 ///
 /// If neither a database nor its logs changed while all of them were read, they are what a crash would have left, and
 /// SQLite recovers from that. It does not matter then whether a program has them open.
-struct DatabaseUnits: Sendable {
+struct SourceDatabases: Sendable {
   private(set) var held: [HeldFile] = []
   /// The files of the held databases that another read may find at rest.
   private(set) var changed: [[UInt8]] = []
