@@ -27,7 +27,7 @@ package struct FileHold: Hashable, Sendable {
   /// - Parameter found: each directory ends in "/".
   /// - Returns: `nil` if the lines cover all of the paths. A log that cannot move needs no line.
   package init?(_ reason: Reason, _ found: [[UInt8]], _ lifts: HoldLifts) {
-    let isDatabase = { (path: [UInt8]) in reason != .unmovable && !DirectoryKey.isDirectory(path) }
+    let isDatabase = { (path: [UInt8]) in reason != .unmovable && !Self.isDirectory(path) }
     let held = found.filter { path in
       !lifts.leaves(path, isDatabase: isDatabase(path)) && !(reason == .unmovable && Self.isLog(path))
     }
@@ -46,7 +46,7 @@ package struct FileHold: Hashable, Sendable {
   package func message(in destination: String) -> String {
     let names = paths.prefix(2).map { MachineReport.fit($0, into: 50) }
     let list = names.joined(separator: ", ") + (paths.count > names.count ? " and more" : "")
-    let isDirectory = DirectoryKey.isDirectory(paths[0])
+    let isDirectory = Self.isDirectory(paths[0])
     let cause =
       switch reason {
       case .database: "no version has its \(isDirectory ? "" : "SQLite ")database \(list)"
@@ -65,9 +65,11 @@ package struct FileHold: Hashable, Sendable {
       + "mkdir -p \(folder) && mv -n \(shellCommandLine(["current/\(path)"]))\(journals) \(folder)`"
   }
 
+  private static func isDirectory(_ path: [UInt8]) -> Bool { path.isEmpty || path.last == UInt8(ascii: "/") }
+
   /// A directory such as `logs/` counts by what it would hold.
   private static func isLog(_ path: [UInt8]) -> Bool {
-    FileNaming.isLog(DirectoryKey.isDirectory(path) ? path + "file".utf8 : path)
+    FileNaming.isLog(Self.isDirectory(path) ? path + "file".utf8 : path)
   }
 
   /// Replaces each pattern whose last name has an extension by one for all such names.
