@@ -50,8 +50,12 @@ extension Deployment {
     try RootedDirectory(opening: TreeLocation(directory: "\(path)/\(old)"))
       .forEachFile(skipping: Exclusions.none.contains) { file, _ in paths.append(file) }
     for file in paths {
-      let parents: [[UInt8]] = BytePath(file).parents.map { target + $0 }
-      try root.makeDirectories([target] + parents, mode: 0o700)
+      try root.makeDirectories([target], mode: 0o700)
+      // A directory of the application may go on into the live tree, so it keeps its mode.
+      for parent in BytePath(file).parents {
+        let mode = try root.status(of: source + parent).st_mode & 0o777 | 0o700
+        try root.makeDirectories([target + parent], mode: .init(mode))
+      }
       let (from, name) = try root.parent(of: source + file)
       let to = try root.parent(of: target + file).directory
       guard withCString(name, { renameat(from.descriptor, $0, to.descriptor, $0) }) == 0 else {

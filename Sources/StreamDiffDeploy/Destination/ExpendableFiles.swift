@@ -7,6 +7,10 @@ import StreamDiffCore
 /// to the version. A deeper one is often code, such as a plugin's `vendor/psr/cache`. A database is never part of a cache.
 struct ExpendableFiles: Sendable {
   static let cacheNames: [[UInt8]] = ["cache/", ".cache/"].map { Array($0.utf8) }
+  /// The start of a valid `CACHEDIR.TAG`.
+  private static let signature: [UInt8] = Array("Signature: 8a477f597d28d172789f06886806bc55".utf8)
+  /// A larger file with that extension is a document.
+  private static let largestPIDFile: off_t = 32
 
   private let local: LocalPaths
   private let caches: Set<[UInt8]>
@@ -31,9 +35,19 @@ struct ExpendableFiles: Sendable {
     let isInCache = (BytePath(directory).parents + [directory]).enumerated().contains { depth, each in
       let name = Array(each.dropFirst(BytePath(each).parent.count))
       return cacheNames.contains(name) && (depth < 2 || shipped.contains(each))
-        || tree.stamp(of: each + "CACHEDIR.TAG".utf8) != nil
+        || hasTag(each, in: tree)
     }
     return isInCache && !FilesInUse.isLevelDB(directory, in: tree)
+  }
+
+  private static func hasTag(_ directory: [UInt8], in tree: RootedDirectory) -> Bool {
+    let path: [UInt8] = directory + "CACHEDIR.TAG".utf8
+    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG,
+      let file = try? tree.file(path)
+    else { return false }
+    var start = [UInt8](repeating: 0, count: signature.count)
+    _ = try? start.withUnsafeMutableBytes { try file.read(into: $0, at: 0, path: "") }
+    return start == signature
   }
 
   /// - Parameter isAdded: whether the version lacks the path.
@@ -43,7 +57,10 @@ struct ExpendableFiles: Sendable {
     switch status.st_mode & S_IFMT {
     case S_IFREG:
       if TemporaryName.matches(BytePath(path).name) { return true }
-      if isAdded, path.reversed().starts(with: ".pid".utf8.reversed()) { return true }
+      if isAdded, status.st_size <= Self.largestPIDFile, path.reversed().starts(with: ".pid".utf8.reversed())
+      {
+        return true
+      }
       return isCached && !databases.contains(FileNaming.database(ofJournal: path) ?? path)
     case S_IFLNK:
       return isCached || ForwardingLink.exists(at: path, in: tree)

@@ -87,9 +87,12 @@ struct Handover {
     for path in deferred { carry(path) }
     if !deferred.isEmpty { saveRecord() }
     let shipped = ShippedFiles(of: files.tree, at: deployment.path, local)
-    let returned = SetAside(root: deployment.root).returnDisplacedFiles(to: to) { path in
-      (BytePath(path).parents + [path]).contains { !shipped.lacks(BytePath($0).withoutSlash) }
-        || !shipped.lacks(BytePath(path).withoutSlash + "/".utf8)
+    let record = progress.record
+    let returned = SetAside(root: deployment.root).returnDisplacedFiles(to: to, after: record) { path in
+      let line: [[UInt8]] = (BytePath(path).parents + [path]).map { BytePath($0).withoutSlash }
+      let directory: [UInt8] = BytePath(path).withoutSlash + "/".utf8
+      return line.contains { !shipped.lacks($0) || record.built[$0] != nil } || !shipped.lacks(directory)
+        || record.built.keys.contains { $0.starts(with: directory) }
     }
     if !deferred.isEmpty || !returned.isEmpty { try? deployment.syncNames() }
     return returned
@@ -181,7 +184,7 @@ struct Handover {
         return progress.claimed.append(path)
       }
       // Under two names, SQLite would keep two journals for one database.
-      if !status.isDirectory, !isDatabase, link(path) {
+      if !status.isDirectory, !isDatabase, link(path, status) {
         progress.record.linked[path] = .init(status)
       } else {
         try move(path, status)
@@ -260,12 +263,27 @@ struct Handover {
     return true
   }
 
-  private func link(_ path: [UInt8]) -> Bool {
+  private func link(_ path: [UInt8], _ status: stat) -> Bool {
     guard let (source, name) = try? from.parent(of: path), let parent = try? to.parent(of: path).directory
     else {
       return false
     }
+    if status.st_mode & S_IFMT == S_IFLNK, let text = retargetedText(ofLink: path) {
+      return withCString(text) { text in withCString(name) { symlinkat(text, parent.descriptor, $0) } } == 0
+    }
     return withCString(name) { linkat(source.descriptor, $0, parent.descriptor, $0, 0) } == 0
+  }
+
+  /// An absolute link into its own tree, such as Laravel's `public/storage`, would break when that tree is removed.
+  /// - Returns: the text that leads into the target; `nil` for any other link.
+  private func retargetedText(ofLink path: [UInt8]) -> [UInt8]? {
+    guard let text = try? FileReader(from).target(of: path), let top = PathText.resolved(deployment.path)
+    else {
+      return nil
+    }
+    let old: [UInt8] = PathText.bytes("\(top)/\(Deployment.place(of: files.tree))/")
+    let new: [UInt8] = PathText.bytes("\(top)/\(Deployment.place(of: target))/")
+    return text.starts(with: old) ? new + text.dropFirst(old.count) : nil
   }
 
   private mutating func move(_ path: [UInt8], _ status: stat) throws(FileError) {

@@ -80,9 +80,13 @@ struct SetAside {
   }
 
   /// Moves the displaced entries back whose paths a tree lacks. The latest one for each path wins.
-  /// - Parameter wasClaimed: whether the version before that tree had a path.
+  /// - Parameters:
+  ///   - former: the record of the tree before that one. The unchanged output of its check gives way.
+  ///   - wasClaimed: whether that former tree had a path from its version or its check.
   /// - Returns: their paths.
-  func returnDisplacedFiles(to tree: RootedDirectory, where wasClaimed: ([UInt8]) -> Bool) -> [[UInt8]] {
+  func returnDisplacedFiles(
+    to tree: RootedDirectory, after former: CarryRecord, where wasClaimed: ([UInt8]) -> Bool
+  ) -> [[UInt8]] {
     var returned: [[UInt8]] = []
     for folder in displacedFolders.reversed() {
       let count = returned.count
@@ -90,7 +94,7 @@ struct SetAside {
       while let directory = waiting.popLast() {
         for (place, _) in (try? root.entries(in: directory)) ?? [] {
           let path = Array(place.dropFirst(folder.count))
-          if let occupant = try? tree.status(of: path) {
+          if let occupant = try? tree.status(of: path), !former.isBuilt(path, occupant) {
             if occupant.isDirectory, DirectoryKey.isDirectory(path) { waiting.append(place) }
           } else if wasClaimed(path), let (source, name) = try? root.parent(of: place),
             let target = try? tree.parent(of: path).directory,

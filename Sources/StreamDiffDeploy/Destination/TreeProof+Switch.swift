@@ -19,6 +19,8 @@ extension TreeProof {
         try tree.removeTree(path)
       }
     }
+    // Otherwise the output of a failed check would be carried into the live tree, as the late files of an old process are.
+    if isForCheck { CarryRecord.remove(of: name, at: deployment.path) }
     var waiting = excluded
     while var path = waiting.popLast() {
       if !DirectoryKey.isDirectory(path), try tree.status(of: path).st_mode & S_IFMT == S_IFDIR {

@@ -128,14 +128,59 @@ def test_a_claimed_path_is_set_aside_and_returns_with_a_rollback(once, kept):
     assert read_tree(once.current) == release(1) | own and not set_aside(once)
 
 
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_path_that_a_check_has_claimed_returns_with_the_former_version(once, fails):
+    build = "test ! -e build || { mkdir out; echo built | tee settings out/main; }"
+    start = 'test ! -e "$STREAMDIFF_TREE/broken"'
+    once.commands = lambda: [f'--check=cd "$STREAMDIFF_TREE"; {build}', f"--exec={start}"]
+    once.deploy(1)
+    own = {"settings": b"mine", "out/main": b"mine too", "out/other": b"other"}
+    write_tree(once.current, own)
+    once.publish(release(2) | {"build": b""} | ({"broken": b""} if fails else {}))
+    run(*once.arguments(), server=once.server, codes=(1 if fails else 0,))
+    if not fails:
+        assert set_aside(once) == [b"mine", b"mine too"]
+        move(once, 1)
+    assert read_tree(once.current) == release(1) | own and not set_aside(once)
+
+
+def test_a_check_that_fails_in_a_kept_tree_adds_nothing_to_the_live_one(once):
+    stop = once.work / "stop"
+    once.commands = lambda: [f'--check=test ! -e "{stop}" || {{ touch "$STREAMDIFF_TREE/report"; false; }}']
+    once.deploy(1)
+    write_tree(once.current, {"upload": b"mine"})
+    once.deploy(2)
+    stop.touch()
+    once.move(1)
+    run(*once.arguments(), server=once.server, codes=(1,))
+    assert read_tree(once.current) == release(2) | {"upload": b"mine"}
+    stop.unlink()
+    once.deploy(3)
+    assert read_tree(once.current) == release(3) | {"upload": b"mine"}
+
+
+@pytest.mark.parametrize("kept", [1, 2])
+def test_an_absolute_link_into_its_own_tree_leads_into_the_live_one(once, kept):
+    once.flags += [f"--keep={kept}"]
+    once.deploy(1)
+    first = write_tree(once.current.resolve(), {"storage/photo": b"photo"})
+    (first / "lib/storage").symlink_to(first / "storage")
+    for step in (lambda: once.deploy(2), lambda: once.deploy(3), lambda: move(once, 2)):
+        step()
+        assert (once.current / "lib/storage").readlink() == once.current.resolve() / "storage"
+        assert (once.current / "lib/storage/photo").read_bytes() == b"photo" and not set_aside(once)
+
+
 def test_caches_and_disposable_paths_go_with_their_tree(once):
     once.flags += ["--keep=1", "--disposable=*.tmp", "--disposable=/work/tmp"]
     shipped = {"app/deep/cache/.keep": b"", "lib/shipped.tmp": b"shipped"}
     once.deploy(release(1) | shipped)
-    caches = ["cache/a", "var/cache/a", "lib/.cache/a", "app/deep/cache/a", "tagged/CACHEDIR.TAG", "tagged/b/a"]
+    caches = ["cache/a", "var/cache/a", "lib/.cache/a", "app/deep/cache/a", "tagged/b/a"]
     others = ["lib/__pycache__/a.pyc", "app.pid", "lib/a.tmp", "work/tmp/a"]
     own = {"var/uploads/a": b"a", "work/b": b"b", "cache/store/CURRENT": b"1", "cache/store/LOCK": b""}
-    write_tree(once.current, dict.fromkeys(caches + others, b"stale") | own)
+    own |= {"uploads/CACHEDIR.TAG": b"no signature", "uploads/b": b"b", "plant.pid": b"a diagram" * 100}
+    tag = {"tagged/CACHEDIR.TAG": b"Signature: 8a477f597d28d172789f06886806bc55\n"}
+    write_tree(once.current, dict.fromkeys(caches + others, b"stale") | tag | own)
     once.deploy(release(2) | shipped)
     assert read_tree(once.current) == release(2) | shipped | own and not set_aside(once)
 

@@ -150,24 +150,29 @@ def test_the_stamps_of_earlier_releases_count_and_then_outlive_a_mount(host):
     assert host.reads("push", "volume/source") == set()
 
 
-def test_the_trees_of_an_image_layer_are_removed_and_their_added_files_set_aside(host, server, tmp_path):
+def test_the_trees_of_an_image_layer_are_removed_and_their_added_files_carried(host, server, tmp_path):
     def deploy(number, place, *flags):
-        run("push", write_tree(tmp_path / "source", FILES | {"number": b"%d" % number}), "--atomic", server=server)
+        # No directory can move out of a layer, so only this line lets the release go on.
+        files = FILES | {"number": b"%d" % number, ".streamdiffholds": b"leave /d/uploads/"}
+        run("push", write_tree(tmp_path / "source", files), "--atomic", server=server)
         return host.run(*deploying_once(f"{place}/dest", *flags))
 
     deploy(1, "lower")
-    first = write_tree((tmp_path / "lower/dest/current").resolve(), {"d/uploads/a": b"mine"})
+    write_tree(tmp_path / "lower/dest/current", {"d/uploads/a": b"mine"})
     deploy(2, "lower")
     host.attach(OVERLAY.replace("-o ", "-o redirect_dir=off,"))
     said = deploy(3, "volume", "--keep=1")
-    assert "moved files that no version has" in said and "stays" not in said
+    assert "stays" not in said
     assert len(os.listdir(host.work / "volume/dest/trees")) == 1
-    assert read_tree(host.work / "volume/dest/set-aside") == {f"unversioned/{first.name}/d/uploads/a": b"mine"}
+    uploads, original = (host.work / place / "dest/current/d/uploads" for place in ("volume", "lower"))
+    assert read_tree(uploads) == {"a": b"mine"} and not (host.work / "volume/dest/set-aside").exists()
+    assert uploads.stat().st_mode == original.stat().st_mode
 
 
-def test_logs_below_a_mount_among_the_files_that_are_set_aside_stay(host, server, tmp_path):
+def test_a_delete_line_spares_a_mount_among_the_files_that_are_set_aside(host, server, tmp_path):
     def deploy(number):
-        run("push", write_tree(tmp_path / "source", {"number": b"%d" % number}), "--atomic", server=server)
+        files = {"number": b"%d" % number, ".streamdiffholds": b"delete *.log"}
+        run("push", write_tree(tmp_path / "source", files), "--atomic", server=server)
         host.run(*deploying_once("volume/dest", "--keep=1"))
 
     host.attach("-t tmpfs -o size=10m test")
@@ -177,4 +182,4 @@ def test_logs_below_a_mount_among_the_files_that_are_set_aside_stay(host, server
     write_tree(host.work / "volume/elsewhere", {"other.log": bytes(2 << 20)})
     host.attach("--bind volume/elsewhere", "volume/dest/set-aside/unversioned/old/mounted")
     deploy(2)
-    assert sorted(os.listdir(folder)) == ["mounted", "upload"] and os.listdir(folder / "mounted") == ["other.log"]
+    assert sorted(read_tree(folder)) == ["mounted/other.log", "upload"]
