@@ -124,13 +124,23 @@ def test_a_pull_without_a_record_changes_nothing_beside_a_file_that_differs(site
     assert site.files() == (held if "exclude" in flag else PAGES) | {"new": b"new"}
 
 
-def test_a_first_pull_into_a_home_directory_does_not_meet_its_own_record(site, monkeypatch):
+def test_a_pull_into_a_home_directory_leaves_its_own_record_alone(site, monkeypatch):
     site.push(PAGES | {"old": b"old"})
     site.dest.mkdir()
     monkeypatch.setenv("XDG_STATE_HOME", str(site.dest / ".local/state"))
-    assert counts(site.pull()) == (0, 0, 0)
+    assert counts(site.pull()) == counts(site.pull("--delete")) == (0, 0, 0)
     site.push(PAGES)
-    assert counts(site.pull()) == (1, 1, 0)
+    assert counts(site.pull()) == (1, 0, 0)
+    for _ in range(2):
+        run("push", site.dest, *site.place)
+        assert site.pull()["entries_changed"] == site.pull("--replace")["entries_changed"] == 0
+
+
+def test_a_dry_run_names_a_directory_that_delete_could_empty(site, server):
+    site.push(PAGES)
+    (write_tree(site.dest, PAGES | {"closed/file": b"mine"}) / "closed").chmod(0)
+    assert "closed/: " in run_unprivileged("pull", site.dest, "--delete", "--dry-run", server=server, code=2).stderr
+    (site.dest / "closed").chmod(0o700)
 
 
 def test_a_follower_without_a_record_keeps_a_file_that_differs(site):

@@ -85,6 +85,8 @@ def test_delete_leaves_the_log_of_an_open_database(server, tmp_path):
     with Application(shop.copy) as application:
         application.commit("mine")
         shop.pull("--delete", code=2)
+        for flags in (["--dry-run"], []):
+            assert shop.pull("--delete", "--exclude=*.db", *flags)["entries_deleted"] == 0
         assert label_of(shop.copy) == "mine"
 
 

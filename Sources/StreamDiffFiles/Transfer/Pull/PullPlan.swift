@@ -276,6 +276,9 @@ struct PullPlan: Differences {
       skipped.add(change.path, reason)
       if before.entry(change.path) == nil { added -= 1 }
     }
+    for path in before.keptFiles?.closedDirectories ?? [] {
+      skipped.add(path, "a dry run cannot read it, and --delete may remove what it holds")
+    }
     let isShared = { [kept] (path: [UInt8]) in before.entry(path) != nil && !kept.contains(path) }
     for unit in before.keptFiles?.databasesWithStrayLogs(keeping: kept, in: isShared) ?? [] {
       if let reason = before.keptFiles?.reasonToKeep(unit) { skipped.add(unit.path, reason) }

@@ -90,6 +90,11 @@ final class CopyDriver: RoundDriver {
     guard let reader = round.reader else { return nil }
     try await PatternCheck.run(try round.run.options.exclusions(), in: job.destination)
     try DeploymentLayout.checkOrdinaryPull(to: job.destination, job.options)
+    if case .path(let path) = job.destination,
+      let own = await FileThreads.run({ [records] in records.exclusion(in: path) })
+    {
+      round.run.options.exclude.append(own)
+    }
     let pulled = try await round.read { [self] offer, pushState in
       let place = if let position { position } else { try await reader.position() }
       let objection = update { $0.offered(offer, at: place) }

@@ -86,6 +86,9 @@ struct KeptFiles: Sendable {
 
   func isUnread(_ path: [UInt8]) -> Bool { unread.contains(path) }
 
+  /// The directories that a dry run cannot list, although the pull would make them readable and delete what they hold.
+  var closedDirectories: [[UInt8]] { rules.deletesOtherFiles ? unread.filter(DirectoryKey.isDirectory) : [] }
+
   /// Has the next scan read these files, which the keyspace has too.
   /// - Throws: unless there are none. The pull then begins again.
   func open(_ wanted: [[UInt8]]) throws(ClientFailure) {
@@ -100,11 +103,12 @@ struct KeptFiles: Sendable {
   /// Whether the scanned entry at `path` stays if the keyspace lacks it. Blocks.
   func keeps(_ path: [UInt8], holding present: DirectoryEntry? = nil) -> Bool {
     if keepsAlone(path, holding: present) { return true }
-    guard rules.keepsForeignFiles, let unit = database(including: path, size: scanned.entry(path)?.file?.size)
+    guard rules.records != nil, let unit = database(including: path, size: scanned.entry(path)?.file?.size)
     else {
       return false
     }
-    return reasonToKeep(unit) != nil || unit.files.contains { keepsAlone($0, holding: nil) }
+    return unit.files.contains { rules.exclusions.contains($0) || keepsAlone($0, holding: nil) }
+      || rules.keepsForeignFiles && reasonToKeep(unit) != nil
   }
 
   private func keepsAlone(_ path: [UInt8], holding present: DirectoryEntry?) -> Bool {
@@ -180,16 +184,15 @@ struct KeptFiles: Sendable {
     }
     if let file = unit.files.first(where: { rules.exclusions.contains($0) }) {
       return
-        "\(printable(file)) belongs to the same SQLite database, and is excluded; move it away, or pull it too"
+        "\(printable(file)) belongs to the same SQLite database, and is excluded; exclude all of its files, or none"
     }
     let isEdited =
       rules.singleFile == nil
       ? unit.files.contains { [.edited, .foreign].contains(origin(of: $0)) }
       : !unit.logs.isEmpty || origin(of: unit.path) == .edited
     guard isEdited, rules.keepsEdits else { return nil }
-    let logs = unit.logs.map { " and \(printable($0))" }.joined()
     return
-      "the SQLite database \(printable(unit.path))\(logs) may have changes that no pull wrote; \(Self.remedy)"
+      "this SQLite database or its log has changes that no pull wrote; move them away together, or let --replace discard them"
   }
 
   /// The databases that the keyspace has, and beside which only the destination has a log with data. Blocks.

@@ -51,7 +51,7 @@ struct PullRecordStore: Sendable {
     if let file = memory.file(named: name, creating: false) {
       return PullRecord(file, of: resolved, replace: nil)
     }
-    if let directory, !Self.deletes(directory, in: resolved, rules),
+    if let directory,
       let saved = open(name, in: directory, for: resolved, isDryRun: rules.isDryRun)
     {
       return saved
@@ -61,7 +61,7 @@ struct PullRecordStore: Sendable {
     }
   }
 
-  /// See `RecordedFiles.paths`. It creates no record, which the scan of a home directory would find.
+  /// See `RecordedFiles.paths`.
   func paths(in location: TreeLocation, _ root: OpenFile, _ selection: PathSelection?) -> Set<UInt64>? {
     var rules = PullRules()
     rules.isDryRun = true
@@ -80,11 +80,7 @@ struct PullRecordStore: Sendable {
 
   /// A pull that cannot save its origin goes on without it.
   func save(origin: String, of path: String) {
-    guard let directory, let (resolved, name) = Self.place(of: path) else { return }
-    // A directory has its record by now, unless the pull would delete it.
-    guard
-      PathText.isFile(resolved)
-        || PathText.exists(PrivateDirectory(directory, suffix: Self.suffix).path(of: name)),
+    guard let directory, let (resolved, name) = Self.place(of: path),
       (try? open(name, in: directory, for: resolved, isDryRun: false)?.save(origin: Array(origin.utf8)))
         != nil
     else { return }
@@ -130,12 +126,13 @@ struct PullRecordStore: Sendable {
     return record(named: name)
   }
 
-  /// Whether the pull would delete its own record, because the state directory lies in its destination.
-  private static func deletes(_ directory: String, in destination: String, _ rules: PullRules) -> Bool {
-    guard rules.deletesOtherFiles, let resolved = ScanCacheFile.resolve(directory) else { return false }
-    let root = PathText.bytes(destination == "/" ? destination : destination + "/")
-    let own = PathText.bytes(resolved + "/")
-    return own.starts(with: root) && !rules.exclusions.contains(own[root.count...])
+  /// The pattern that keeps a pull from changing the records, if they lie in its destination, as in a home directory.
+  func exclusion(in destination: String) -> String? {
+    guard let own = directory.flatMap(ScanCacheFile.resolve).map(PathText.bytes),
+      let top = ScanCacheFile.resolve(destination).map({ PathText.bytes($0 == "/" ? $0 : $0 + "/") }),
+      own.starts(with: top)
+    else { return nil }
+    return Exclusions.pattern(matching: Array(own[top.count...]))
   }
 
   /// Another user's file could make the pull delete anything.
