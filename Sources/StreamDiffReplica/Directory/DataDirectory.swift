@@ -17,6 +17,7 @@ public import StreamDiffStorage
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory
 ///     patches/   a cache, see SavedSteps
+///     changes   optional, see ChangeTimes
 ///     last-backup   optional, see BackupMonitor
 ///     repository-backups   optional, see RepositoryRecords
 ///     rollout-reports, rollout-copies, rollout-orders   optional, see ReportFile

@@ -7,8 +7,8 @@ import Synchronization
 /// Remembers when this member last applied a change to each keyspace. The log has no time of day, so the times are not
 /// replicated, and a member that catches up notes later ones than its leader.
 ///
-/// The file `changes` has a line `KEYSPACE INDEX UNIX-SECONDS` for each keyspace. The index keeps a replay from counting as
-/// a new change. The file only informs operators, so it is not synced, and a failed write is repeated.
+/// The file `changes` has a line `KEYSPACE INDEX UNIX-SECONDS` for each keyspace, and then their CRC32C. The index keeps a
+/// replay from counting as a new change. The file only informs operators, so it is not synced, and is ignored if it is damaged.
 final class ChangeTimes: Sendable {
   private struct Change: Equatable {
     let index: UInt64
@@ -30,7 +30,9 @@ final class ChangeTimes: Sendable {
     path = directory + "/changes"
     var changes: [KeyspaceName: Change] = [:]
     let bytes = PrivateDirectory.read(path, limit: Self.maximumFileBytes, marksUse: false) ?? []
-    for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
+    for line in String(decoding: ChecksumPlace.last.content(of: bytes) ?? [], as: UTF8.self).split(
+      separator: "\n")
+    {
       let words = line.split(separator: " ")
       guard words.count == 3, let name = KeyspaceName(String(words[0])), let index = UInt64(words[1]),
         let time = UInt64(words[2])
@@ -79,7 +81,9 @@ final class ChangeTimes: Sendable {
       }
       try? {
         let pending = try PendingFile(replacing: path)
-        try Array(lines.joined().utf8).withUnsafeBytes { try pending.file.write($0, at: 0, path: path) }
+        try ChecksumPlace.last.adding(to: Array(lines.joined().utf8)).withUnsafeBytes {
+          try pending.file.write($0, at: 0, path: path)
+        }
         try pending.publish(isDurable: false)
         saved = changes
       }()

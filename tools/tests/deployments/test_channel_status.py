@@ -92,12 +92,17 @@ def test_any_keyspace_shows_its_size_and_its_last_change(publish, server, tmp_pa
     before = changed("home"), changed("plain")
     saved = server.data_dir / "changes"
     wait_until(
-        lambda: time.time() > max(before) + 1 and saved.exists() and "plain" in saved.read_text(), 60, "the file"
+        lambda: time.time() > max(before) + 1 and saved.exists() and b"plain" in saved.read_bytes(), 60, "the file"
     )
     server.kill()
     server.start()
     command("put", "key", "other", "--keyspace=plain")
     assert changed("home") == before[0] and changed("plain") > before[1]
+
+    assert server.stop() == 0
+    saved.write_bytes(saved.read_bytes().replace(b" ", b" 1", 1))
+    server.start()
+    assert "last changed at an unknown time" in command("status", "home").stdout and status("home")["changed"] is None
 
 
 def test_mistakes_get_an_answer(publish):

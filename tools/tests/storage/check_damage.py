@@ -4,6 +4,7 @@ killed is sound, nothing in it is changed, and one flipped bit anywhere is named
 without meaning: everything served from it is then right, root and content. Of no meaning are RocksDB's diary
 (LOG*), its record of options (OPTIONS-*), its IDENTITY, filters, which RocksDB does without when damaged, bytes of
 packs that nothing names, and spare segments of the log, which hold nothing: a damaged one is a note.
+A server ignores damaged times of the last changes (changes), which test_channel_status.py shows.
 
 usage: check_damage.py [--flips N] [--seed S]
 """
@@ -22,7 +23,7 @@ sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from snapshots import WHOLE_CHUNKS, write_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch
 
-MEANINGLESS = ("LOG", "OPTIONS-", "IDENTITY", "spare-")
+MEANINGLESS = ("LOG", "OPTIONS-", "IDENTITY", "spare-", "changes")
 # The directories that `fill` pushes, by turn.
 TREES = {5: "flushed", 6: "logged"}
 
@@ -56,7 +57,14 @@ def fill(work, data, numbers):
             run("put", f"turn-{turn}", "a value", "--keyspace", "single", server=server)
             if turn in TREES:
                 shutil.rmtree(work / TREES[turn], ignore_errors=True)
-                run("push", write_tree(work / TREES[turn], 4, 100_000), "--keyspace", TREES[turn], *WHOLE_CHUNKS, server=server)
+                run(
+                    "push",
+                    write_tree(work / TREES[turn], 4, 100_000),
+                    "--keyspace",
+                    TREES[turn],
+                    *WHOLE_CHUNKS,
+                    server=server,
+                )
             if turn == 6:
                 root = keyspace(server)["root"]
                 server.kill()
@@ -70,7 +78,12 @@ def random_offsets(path, count, numbers):
     if path.name in ("format", "CURRENT"):
         return numbers.sample(range(size), min(size, 3 * count))
     if path.name.startswith("MANIFEST"):
-        return sorted({*numbers.sample(range(size - 20, size), min(20, 3 * count)), *(numbers.randrange(size) for _ in range(count))})
+        return sorted(
+            {
+                *numbers.sample(range(size - 20, size), min(20, 3 * count)),
+                *(numbers.randrange(size) for _ in range(count)),
+            }
+        )
     # The kill may interrupt a compaction, which leaves an empty table file.
     if path.suffix == ".sst" and size:
         tail = [size - 1 - numbers.randrange(min(size, 20_000)) for _ in range(count)]
