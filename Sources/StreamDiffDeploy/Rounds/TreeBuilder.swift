@@ -138,7 +138,12 @@ struct TreeBuilder {
   /// Obeys the `delete` lines of a version that does not fit.
   /// - Returns: whether it has deleted anything.
   func makeRoom(in deployment: Deployment) async throws -> Bool {
-    guard !trees.isReturn, let lifts = try? await IncomingVersion(of: keyspace, from: client).lifts() else {
+    guard !trees.isReturn, let live = try await trees.liveFiles(before: nil) else { return false }
+    // Reading the lines from a repository costs a download of its index.
+    let hasSetAside = await FileThreads.run { PathText.exists("\(path)/\(SetAside.directory)") }
+    guard hasSetAside || !(live.added + live.databaseFiles + live.unmovable + live.staying).isEmpty,
+      let lifts = try? await IncomingVersion(of: keyspace, from: client).lifts()
+    else {
       return false
     }
     return await trees.deleteFiles(namedBy: lifts, in: deployment)
