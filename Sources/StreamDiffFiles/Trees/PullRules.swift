@@ -111,8 +111,10 @@ public struct PullSummary: Sendable {
   public let entries: Int
   /// The bytes of all files, or of all keys and values.
   public let bytes: UInt64
-  /// The root digest of the destination's content, without excluded entries.
+  /// The root digest of the destination's content, without excluded entries and the user's own files.
   public let root: Digest
+  /// The root that a follower's next scan finds, which may include such files.
+  var scannedRoot: Digest?
   /// The first `SkippedEntry.maximumListed` skipped entries.
   public let skipped: [SkippedEntry]
   public let skippedCount: Int

@@ -41,13 +41,14 @@ package final class WatchedDestination: Sendable {
 
   /// - Parameter isRepair: whether the round has only undone local edits.
   package func roundEnded(_ result: PullResult, _ options: PullOptions, isRepair: Bool) {
-    edits.withLock { $0.expected = result.isComplete ? result.summary.root : nil }
+    let root = result.scannedRoot ?? result.summary.root
+    edits.withLock { $0.expected = result.isComplete ? root : nil }
     tree.history.forgetLostMounts()
     lastFailure.withLock { $0 = nil }
     let summary = result.summary
     policy.withLock {
       $0.roundEnded(
-        leaving: summary.root, hasWritten: summary.entriesChanged > 0, now: start.duration(to: .now))
+        leaving: root, hasWritten: summary.entriesChanged > 0, now: start.duration(to: .now))
     }
     let count = summary.entriesChanged
     guard edits.withLock({ exchange(&$0.arePending, with: false) }) || isRepair, count > 0 else { return }

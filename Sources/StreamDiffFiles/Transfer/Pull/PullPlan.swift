@@ -29,6 +29,8 @@ struct PullPlan: Differences {
   private var kept: Set<[UInt8]> = []
   /// How many of those are files or links, and how many records, pages and pieces all have. The guard ignores them.
   private var keptCounts: (files: Int, records: Int) = (0, 0)
+  /// The number and size of those that no result counts.
+  private var usersFiles: (count: Int, bytes: UInt64) = (0, 0)
   /// What `measure` has found that the pull cannot write.
   private(set) var skipped: SkippedEntries = SkippedEntries()
   /// The files of the keyspace that DEST has too, and that its scan has left closed.
@@ -199,7 +201,11 @@ struct PullPlan: Differences {
     deletedPath = nil
     guard kept.insert(path).inserted else { return }
     if isFile { keptCounts.files += 1 }
-    keptCounts.records += before.entry(path)?.recordCount ?? 0
+    guard let entry = before.entry(path) else { return }
+    keptCounts.records += entry.recordCount
+    guard before.keptFiles?.isUsersFile(entry) == true else { return }
+    usersFiles.count += 1
+    usersFiles.bytes += entry.file?.size ?? 0
   }
 
   var keptSummary: KeptSummary {
@@ -252,7 +258,9 @@ struct PullPlan: Differences {
       return UInt64(position.content.bytes) + UInt64(rules.keepsOthers ? extraBytes : 0)
     }
     let before = before
-    var bytes = changes.reduce(before.bytes) { $0 - (before.record(of: $1.path)?.size ?? 0) }
+    var bytes = changes.reduce(before.bytes - usersFiles.bytes) {
+      $0 - (before.record(of: $1.path)?.size ?? 0)
+    }
     var unchanged: Set<[UInt8]> = []
     var links = OutsideLinks(without: exclusions)
     var obstacles: [[UInt8]: String] = [:]
@@ -296,7 +304,7 @@ struct PullPlan: Differences {
   var renamed: Int { min(deleted, renames?.moves.count ?? 0) }
 
   /// Number of files and links, or lines, in DEST after the pull.
-  var entries: Int { before.countedEntries + added - deleted }
+  var entries: Int { before.countedEntries - usersFiles.count + added - deleted }
 
   /// Whether the keyspace has any file or link. Known if the guard refuses the plan.
   var leavesFiles: Bool { bringsFiles || deleted < before.countedEntries }

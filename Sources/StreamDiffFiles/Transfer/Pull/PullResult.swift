@@ -44,6 +44,8 @@ public struct PullResult: Sendable {
   public package(set) var version: UInt64?
   /// The keyspace's root, without excluded paths.
   package var servedRoot: Digest?
+  /// See `PullSummary.scannedRoot`.
+  var scannedRoot: Digest?
   package var isArchive = false
   /// What the `PullLayout` has made of the content.
   package var layoutResult: (any Sendable)?

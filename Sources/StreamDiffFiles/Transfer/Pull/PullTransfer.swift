@@ -331,7 +331,8 @@ package struct PullTransfer {
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,
-        patchFailure: outcome.patchFailure, patchFallback: outcome.patchFallback
+        patchFailure: outcome.patchFailure, patchFallback: outcome.patchFallback,
+        scannedRoot: there.scannedRoot
       ).keeping(there.kept).described(by: meter.peer)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.

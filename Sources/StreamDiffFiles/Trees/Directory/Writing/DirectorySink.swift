@@ -373,12 +373,15 @@ public final class DirectorySink: SyncSink {
         for spare in writer.staged.spares.values {
           skipped.add(spare.path, "holds the content of a renamed file whose new name was skipped")
         }
+        let users = writer.kept.filter { isExtra($0.key) && writer.keptFiles.isUsersFile($0.value) }
+        let counted = users.isEmpty ? content : content.applying(users.mapValues { _ in nil })
         var summary = PullSummary(
-          changed: writer.changedFiles.count, deleted: writer.deletedFiles.count, entries: content.files,
-          bytes: content.fileBytes, root: content.tree.root,
+          changed: writer.changedFiles.count, deleted: writer.deletedFiles.count, entries: counted.files,
+          bytes: counted.fileBytes, root: counted.tree.root,
           skipped: skipped, setIDFiles: writer.setIDFiles, withoutMode: writer.metadata.withoutMode.count)
         summary.renamed = min(summary.deleted, writer.removalGuard.renamedFiles)
         summary.kept = writer.keptFiles.summary(keeping: writer.kept.keys.filter(isExtra), isExtra: isExtra)
+        summary.scannedRoot = content.tree.root
         summary.altered = writer.metadata.altered
         return summary
       }

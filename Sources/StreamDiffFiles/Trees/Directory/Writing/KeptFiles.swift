@@ -84,6 +84,11 @@ struct KeptFiles: Sendable {
   /// Whether the record does not list a path that the scan has found, readable or not.
   func isForeign(_ path: [UInt8]) -> Bool { rules.keepsForeignFiles && origin(of: path) == .foreign }
 
+  /// Whether later scans leave this entry closed if it stays. No result counts such a file, so that two results agree.
+  func isUsersFile(_ entry: DirectoryEntry) -> Bool {
+    rules.keepsForeignFiles && entry.kind == .file && !origin(of: entry.path, holding: entry).isPullsOwn
+  }
+
   func isUnread(_ path: [UInt8]) -> Bool { unread.contains(path) }
 
   /// The directories that a dry run cannot list, although the pull would make them readable and delete what they hold.
