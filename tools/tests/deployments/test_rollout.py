@@ -15,6 +15,7 @@ from deploy_commands import deploying, deploying_once
 from local_files import write_tree
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
+from sqlite_ledgers import create as create_database
 from stock_files import module
 from streamdiff_tools import Server, run, run_json, wait_until
 
@@ -176,7 +177,7 @@ def test_a_single_deploy_reports_what_it_leaves_running(site):
     run("pull", site.work / "plain", server=site.server)
     site.publish(extra=["bad-check"])
     site.deploy_once("checked", *CHECK, "--exclude", "lib", code=1)
-    write_tree(site.work / "guarded/current", {f"mine-{n}": b"%d" % n for n in range(20)})
+    create_database(site.work / "guarded/current/orders.db", "mine")
     site.deploy_once("guarded", code=5)
     site.deploy_once("new", *CHECK, code=1)
     site.deploy_once("pinned", at="v1")

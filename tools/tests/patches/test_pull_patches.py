@@ -137,7 +137,7 @@ def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     run("push", source, server=server)
     pull(copies[1], server, "--delete", "--at", snapshot, patches=1)
     assert read_tree(copies[1]) == second
-    with BackgroundCommand(tmp_path, "pull", copies[2], "--follow", server=server) as follow:
+    with BackgroundCommand(tmp_path, "pull", copies[2], "--follow", "--replace", server=server) as follow:
         follow.wait_until(lambda: observe(server)["counters"]["patch_hits"] == 3, "a patch for the first round")
         follow.wait_until(lambda: (copies[2] / "d0/3").read_bytes() == (source / "d0/3").read_bytes(), "its files")
 

@@ -169,9 +169,10 @@ def test_a_push_that_stops_within_a_log_leaves_the_former_unit(source, server, s
         if ending == "log changes":
             # The whole log now lies where it cannot travel.
             shutil.copy(log, tmp_path / "log")
-            log.write_bytes(b"")
-            log.unlink()
-            log.symlink_to(tmp_path / "log")
+            (tmp_path / "link").symlink_to(tmp_path / "log")
+            with log.open("r+b") as former:
+                (tmp_path / "link").replace(log)
+                former.truncate()
             hold.resume()
             assert push.process.wait(90) == 2, push.stderr.read_text()
             assert not is_marked(server)

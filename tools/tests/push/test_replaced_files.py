@@ -125,8 +125,10 @@ def test_the_first_atomic_push_retains_what_it_replaces(place, tmp_path):
     assert read_tree(tmp_path / "old") == checkpoint(500)
     place.deploy(tmp_path / "machine")
     assert read_tree(tmp_path / "machine/current") == checkpoint(1000)
-    write_tree(tmp_path / "written/current", {"upload": noise("upload", 3 * SIZE)})
-    assert "no pull wrote them" in place.deploy(tmp_path / "written", code=5).stderr
+    upload = {"upload": noise("upload", 3 * SIZE)}
+    write_tree(tmp_path / "written/current", upload)
+    place.deploy(tmp_path / "written")
+    assert read_tree(tmp_path / "written/current") == checkpoint(1000) | upload
 
 
 def test_a_deployment_of_other_content_does_not_trust_the_first_version(place, shared, tmp_path):
