@@ -261,6 +261,19 @@ let package = Package(
   ]
 )
 
+// SwiftPM compiles a module again only after a change of a direct dependency. A module that uses the types of an indirect one
+// would keep their old layout, and crash. So each target depends directly on all layers below it.
+var layersBelow: [String: Set<String>] = [:]
+for target in package.targets {
+  var direct: Set<String> = []
+  for case .byNameItem(let name, _) in target.dependencies where name.hasPrefix("StreamDiff") {
+    direct.insert(name)
+  }
+  let indirect = Set(direct.flatMap { layersBelow[$0] ?? [] }).subtracting(direct)
+  target.dependencies += indirect.sorted().map { .byName(name: $0) }
+  layersBelow[target.name] = direct.union(indirect)
+}
+
 // Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of the state machines.
 let sweepsFully = Context.environment["STREAMDIFF_SWEEPS"] == "full"
 let sweeping: Set = ["CoreSupport", "CoreTests", "FilesTests", "DeployTests", "PublishTests"]
