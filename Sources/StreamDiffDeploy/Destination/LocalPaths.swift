@@ -11,22 +11,8 @@ package struct LocalPaths: Sendable {
     let isDirectory: Bool
 
     init(_ text: String) throws(FileError) {
-      let bytes: [UInt8] = PathText.bytes(text)
-      guard String(validating: bytes, as: UTF8.self) != nil else {
-        throw FileError(.refused, "--shared \(printable(bytes)): give the path in UTF-8")
-      }
-      guard bytes.first != UInt8(ascii: "/") else {
-        throw FileError(
-          .refused, "--shared \(printable(bytes)): give a path relative to DEST/current, without a leading /")
-      }
-      guard !text.contains(where: "*?".contains), Braces.alternatives(of: text, limit: 2) == [] else {
-        throw FileError(.refused, "--shared \(printable(bytes)): give each path in full, not a pattern")
-      }
-      do { path = try PathSelection.normalized(bytes) } catch {
-        throw FileError(.refused, "--shared \(error)")
-      }
-      isDirectory =
-        DirectoryKey.isDirectory(bytes) || !BytePath(path).name.contains(UInt8(ascii: "."))
+      do { path = try DeployFile.sharedPath(text) } catch { throw FileError(.refused, "--shared \(error)") }
+      isDirectory = text.hasSuffix("/") || !BytePath(path).name.contains(UInt8(ascii: "."))
     }
 
     /// The directories above it, the outermost first.

@@ -82,7 +82,7 @@ package struct HoldLifts: Sendable {
   }
 
   /// Whether a `delete` line matches the path, or the database whose journal it is.
-  func mayDelete(_ path: [UInt8]) -> Bool {
+  package func mayDelete(_ path: [UInt8]) -> Bool {
     deleted.files.contains(FileNaming.database(ofJournal: path) ?? path)
   }
 
