@@ -201,9 +201,13 @@ public struct KeyspaceVersions: Sendable {
   }
 
   /// Where a channel stands now. Neither the channel nor the keyspace has to exist.
-  package func position(of channel: VersionTag) async throws(ClientFailure) -> ChannelPosition {
+  package func position(of channel: VersionTag, findsDeployFiles: Bool = false) async throws(ClientFailure)
+    -> ChannelPosition
+  {
     do {
-      return ChannelPosition(of: channel, in: try await log(of: "", movesOf: channel.description))
+      return ChannelPosition(
+        of: channel,
+        in: try await log(of: "", findsDeployFiles: findsDeployFiles, movesOf: channel.description))
     } catch {
       guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
       return ChannelPosition(of: channel, in: nil)
@@ -211,12 +215,14 @@ public struct KeyspaceVersions: Sendable {
   }
 
   /// The positions of many channels, by name. Each takes a call, of which 16 run at a time.
-  package func positions(of channels: [VersionTag]) async throws -> [ChannelPosition] {
+  package func positions(of channels: [VersionTag], findsDeployFiles: Bool = false) async throws
+    -> [ChannelPosition]
+  {
     try await withThrowingTaskGroup(of: ChannelPosition.self) { group in
       var positions: [ChannelPosition] = []
       for (count, channel) in channels.enumerated() {
         if count >= 16, let position = try await group.next() { positions.append(position) }
-        group.addTask { try await position(of: channel) }
+        group.addTask { try await position(of: channel, findsDeployFiles: findsDeployFiles) }
       }
       for try await position in group { positions.append(position) }
       return positions.sorted { $0.channel < $1.channel }
@@ -257,13 +263,15 @@ public struct KeyspaceVersions: Sendable {
   }
 
   package func log(
-    of version: String, countsFiles: Bool = false, movesOf tag: String = "", withLineage: Bool = false
+    of version: String, countsFiles: Bool = false, findsDeployFiles: Bool = false, movesOf tag: String = "",
+    withLineage: Bool = false
   )
     async throws(ClientFailure) -> VersionLog
   {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = version
     request.countsFiles = countsFiles
+    request.findsDeployFiles = findsDeployFiles
     request.wantsLineage = withLineage
     request.tag = tag
     request.isLocal = client.readsLocally

@@ -8,7 +8,7 @@ extension RolloutStatus {
     [
       ("keyspace", .string(keyspace.description)), ("complete", .bool(isComplete)),
       ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
-      ("counts", counts.json), ("ended", .number(ended)),
+      ("counts", counts.json), ("ended", .number(ended)), ("held", .number(counts.held)),
       ("version_without_channel", versionWithoutChannel.map { .number($0) } ?? .null),
       ("groups", .array(groups.map(\.json))),
       ("machines", .array(machines.map { json(of: $0) })), ("members", .array(members.map(\.json))),
@@ -76,7 +76,8 @@ extension RolloutStatus.Counts {
 
 extension RolloutStatus.Group {
   fileprivate var json: JSON {
-    .object(position.members + [("counts", counts.json), ("ended", .number(ended))])
+    .object(
+      position.members + [("counts", counts.json), ("ended", .number(ended)), ("held", .number(counts.held))])
   }
 }
 
@@ -125,6 +126,8 @@ extension RolloutStatus.Machine {
       ("healthy", report.isHealthy.map { .bool($0) } ?? .null),
       ("failing_check", held.failingCheck?.json ?? .null),
       ("standstill_seconds", .decimal(standstill.seconds)),
+      ("deploy_file", .string(report.deployFile.rawValue)),
+      ("migrated_version", .version(report.migratedVersion)),
     ]
     return names + position.members + details + remarks + batches
   }

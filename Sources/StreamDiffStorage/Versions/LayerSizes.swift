@@ -29,6 +29,13 @@ extension StateView {
     return try versions(of: name)?.version(.tag(.stable)) == nil
   }
 
+  /// `false` if no retained version has the key. It costs one read for each version.
+  package func anyVersionMayHave(_ key: [UInt8], in name: KeyspaceName) throws(StorageError) -> Bool {
+    guard let versioned = try versioned(name) else { return false }
+    if try stored.get(key, in: versioned.keyspace) != nil { return true }
+    return try versioned.layers(versioned.state.allLayers).record(of: key) != nil
+  }
+
   /// The ledger for a backup, which has no moves. See `EntrySource.completeLedger`.
   package func completeLedger(of name: KeyspaceName) throws(StorageError) -> ReleaseLedger {
     guard let versioned = try versioned(name) else { return ReleaseLedger() }

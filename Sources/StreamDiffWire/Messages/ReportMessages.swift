@@ -66,6 +66,7 @@ extension HeldReport {
     standstill.restarts = Int(message.restarts)
     isReloaded = message.reloaded != 0
     isNameShared = message.name_is_shared != 0
+    failedCommand = try MachineReport.Failure(message.failed_command)
   }
 
   func fill(_ message: inout Streamdiff__V1__HeldReport, _ arena: inout MessageArena) {
@@ -78,6 +79,7 @@ extension HeldReport {
     message.unchanged_ms = ProtoCoding.milliseconds(standstill.duration)
     message.restarts = UInt32(clamping: standstill.restarts)
     message.reloaded = isReloaded ? 1 : 0
+    message.failed_command = failedCommand?.encoded(in: &arena)
     message.name_is_shared = isNameShared ? 1 : 0
   }
 }
@@ -139,13 +141,9 @@ extension MachineReport {
       guard let warning = try MachineWarning(pointer) else { continue }
       if !warnings.contains(where: { $0.kind == warning.kind }) { warnings.append(warning) }
     }
-    if let failed = message.failure?.pointee {
-      // A stage of a later release is still a failure.
-      let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
-      failure = Failure(
-        stage, at: try Content(failed.content),
-        message: try ProtoCoding.reportText(failed.message, "message", RolloutLimits.messageBytes))
-    }
+    failure = try Failure(message.failure)
+    deployFile = DeployFileUse(number: message.deploy_file.rawValue) ?? .declined
+    migratedVersion = message.migrated_version
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MachineReport, _ arena: inout MessageArena) {
@@ -195,11 +193,32 @@ extension MachineReport {
         message.content_bytes = download.contentBytes
       }
     }
-    guard let failure else { return }
-    message.failure = arena.message(streamdiff__v1__machine_report__failure__init) {
-      $0.stage = .init(rawValue: UInt32(Failure.Stage.allCases.firstIndex(of: failure.stage) ?? 0))
-      $0.content = failure.content?.encoded(in: &$1)
-      $0.message = $1.string(failure.message)
+    message.failure = failure?.encoded(in: &arena)
+    message.deploy_file = .init(rawValue: deployFile.number)
+    message.migrated_version = migratedVersion
+  }
+}
+
+extension MachineReport.Failure {
+  fileprivate init?(_ pointer: UnsafeMutablePointer<Streamdiff__V1__MachineReport__Failure>?)
+    throws(WireError)
+  {
+    guard let failed = pointer?.pointee else { return nil }
+    // A stage of a later release is still a failure.
+    self.init(
+      Stage(number: failed.stage.rawValue) ?? .pull, at: try MachineReport.Content(failed.content),
+      message: try ProtoCoding.reportText(failed.message, "message", RolloutLimits.messageBytes))
+    output = try ProtoCoding.reportText(failed.output, "output", RolloutLimits.outputBytes)
+  }
+
+  fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<
+    Streamdiff__V1__MachineReport__Failure
+  > {
+    arena.message(streamdiff__v1__machine_report__failure__init) {
+      $0.stage = .init(rawValue: stage.number)
+      $0.content = content?.encoded(in: &$1)
+      $0.message = $1.string(message)
+      $0.output = $1.string(output)
     }
   }
 }

@@ -172,6 +172,7 @@ extension RolloutStatus.Counts {
     self[.failed] = Int(message.failed)
     self[.silent] = Int(message.silent)
     self[.unversioned] = Int(message.unversioned)
+    held = Int(message.held)
   }
 
   fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<
@@ -183,6 +184,7 @@ extension RolloutStatus.Counts {
       message.failed = UInt32(clamping: self[.failed])
       message.silent = UInt32(clamping: self[.silent])
       message.unversioned = UInt32(clamping: self[.unversioned])
+      message.held = UInt32(clamping: held)
     }
   }
 }

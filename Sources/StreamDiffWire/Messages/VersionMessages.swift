@@ -19,6 +19,7 @@ package struct VersionRequest: WireMessage {
   package var message = ""
   package var writer = ""
   package var countsFiles = false
+  package var findsDeployFiles: Bool = false
   package var ifVersion = ""
   package var wantsLineage = false
   package var isRollback: Bool = false
@@ -40,6 +41,7 @@ package struct VersionRequest: WireMessage {
       request.readIndex = LogIndex(message.read_index)
       request.batches = try BatchPolicy(message.batches)
       request.countsFiles = message.count_files != 0
+      request.findsDeployFiles = message.find_deploy_files != 0
       request.ifVersion = try ProtoCoding.string(message.if_version, "if_version")
       request.session = try ProtoCoding.session(message.session)
       request.ifRoot = try ProtoCoding.digest(message.if_root, "if_root")
@@ -62,6 +64,7 @@ package struct VersionRequest: WireMessage {
       $0.read_index = readIndex.rawValue
       $0.batches = batches?.encoded(in: &$1)
       $0.count_files = countsFiles ? 1 : 0
+      $0.find_deploy_files = findsDeployFiles ? 1 : 0
       $0.if_version = $1.string(ifVersion)
       $0.session = $1.bytes(session?.bytes ?? [])
       $0.if_root = $1.bytes(ifRoot?.bytes ?? [])
@@ -283,6 +286,7 @@ extension VersionLog {
     }
     rollout = try BatchRollout(message.rollout)
     wasStableRemoved = message.stable_removed != 0
+    lacksDeployFiles = message.lacks_deploy_files != 0
     ledger = try ReleaseLedger(field: [UInt8](message.ledger))
     guard let fields = message.lineage?.pointee else { return }
     let named = try ProtoCoding.index(fields.named_index, "named_index")
@@ -310,6 +314,7 @@ extension VersionLog {
     }
     message.rollout = rollout?.encoded(in: &arena)
     message.stable_removed = wasStableRemoved ? 1 : 0
+    message.lacks_deploy_files = lacksDeployFiles ? 1 : 0
     message.ledger = arena.bytes(ledger.field)
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")

@@ -1594,23 +1594,25 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__content__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__content__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__machine_report__failure__stage__enum_values_by_number[5] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__failure__stage__enum_values_by_number[6] =
 {
   { "PULL", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__PULL", 0 },
   { "HELD", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HELD", 1 },
   { "CHECK", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__CHECK", 2 },
   { "EXEC", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__EXEC", 3 },
   { "HEALTH", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HEALTH", 4 },
+  { "MIGRATE", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__MIGRATE", 5 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__failure__stage__value_ranges[] = {
-{0, 0},{0, 5}
+{0, 0},{0, 6}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__failure__stage__enum_values_by_name[5] =
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__failure__stage__enum_values_by_name[6] =
 {
   { "CHECK", 2 },
   { "EXEC", 3 },
   { "HEALTH", 4 },
   { "HELD", 1 },
+  { "MIGRATE", 5 },
   { "PULL", 0 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__machine_report__failure__stage__descriptor =
@@ -1620,15 +1622,15 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__failure__stage__de
   "Stage",
   "Streamdiff__V1__MachineReport__Failure__Stage",
   "streamdiff.v1",
-  5,
+  6,
   streamdiff__v1__machine_report__failure__stage__enum_values_by_number,
-  5,
+  6,
   streamdiff__v1__machine_report__failure__stage__enum_values_by_name,
   1,
   streamdiff__v1__machine_report__failure__stage__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__failure__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__failure__field_descriptors[4] =
 {
   {
     "stage",
@@ -1666,16 +1668,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__failure__f
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "output",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Failure, output),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__failure__field_indices_by_name[] = {
   1,   /* field[1] = content */
   2,   /* field[2] = message */
+  3,   /* field[3] = output */
   0,   /* field[0] = stage */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__failure__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descriptor =
 {
@@ -1685,12 +1700,42 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   "Streamdiff__V1__MachineReport__Failure",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport__Failure),
-  3,
+  4,
   streamdiff__v1__machine_report__failure__field_descriptors,
   streamdiff__v1__machine_report__failure__field_indices_by_name,
   1,  streamdiff__v1__machine_report__failure__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__machine_report__deploy_file_use__enum_values_by_number[3] =
+{
+  { "UNSUPPORTED", "STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__UNSUPPORTED", 0 },
+  { "DECLINED", "STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__DECLINED", 1 },
+  { "OBEYED", "STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__OBEYED", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__deploy_file_use__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__deploy_file_use__enum_values_by_name[3] =
+{
+  { "DECLINED", 1 },
+  { "OBEYED", 2 },
+  { "UNSUPPORTED", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__machine_report__deploy_file_use__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.DeployFileUse",
+  "DeployFileUse",
+  "Streamdiff__V1__MachineReport__DeployFileUse",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__machine_report__deploy_file_use__enum_values_by_number,
+  3,
+  streamdiff__v1__machine_report__deploy_file_use__enum_values_by_name,
+  1,
+  streamdiff__v1__machine_report__deploy_file_use__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
 static const ProtobufCEnumValue streamdiff__v1__machine_report__health__enum_values_by_number[3] =
 {
@@ -1722,7 +1767,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__health__descriptor
   streamdiff__v1__machine_report__health__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[29] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[31] =
 {
   {
     "name",
@@ -2072,6 +2117,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deploy_file",
+    30,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, deploy_file),
+    &streamdiff__v1__machine_report__deploy_file_use__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "migrated_version",
+    31,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, migrated_version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -2079,6 +2148,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   11,   /* field[11] = changing */
   2,   /* field[2] = channel */
   8,   /* field[8] = checked */
+  29,   /* field[29] = deploy_file */
   1,   /* field[1] = destination */
   16,   /* field[16] = download */
   13,   /* field[13] = ended */
@@ -2089,6 +2159,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   25,   /* field[25] = health */
   15,   /* field[15] = interval_ms */
   26,   /* field[26] = machine_id */
+  30,   /* field[30] = migrated_version */
   0,   /* field[0] = name */
   7,   /* field[7] = partial */
   3,   /* field[3] = process */
@@ -2107,7 +2178,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 29 }
+  { 0, 31 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -2117,7 +2188,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  29,
+  31,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -2821,7 +2892,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_group__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_group__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_counts__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_counts__field_descriptors[6] =
 {
   {
     "current",
@@ -2883,18 +2954,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_counts__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "held",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutCounts, held),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_counts__field_indices_by_name[] = {
   1,   /* field[1] = behind */
   0,   /* field[0] = current */
   2,   /* field[2] = failed */
+  5,   /* field[5] = held */
   3,   /* field[3] = silent */
   4,   /* field[4] = unversioned */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_counts__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_counts__descriptor =
 {
@@ -2904,7 +2988,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_counts__descriptor =
   "Streamdiff__V1__RolloutCounts",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutCounts),
-  5,
+  6,
   streamdiff__v1__rollout_counts__field_descriptors,
   streamdiff__v1__rollout_counts__field_indices_by_name,
   1,  streamdiff__v1__rollout_counts__number_ranges,
@@ -3151,7 +3235,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_machine__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[10] =
+static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[11] =
 {
   {
     "report",
@@ -3273,9 +3357,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "failed_command",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, failed_command),
+    &streamdiff__v1__machine_report__failure__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
   3,   /* field[3] = age_ms */
+  10,   /* field[10] = failed_command */
   7,   /* field[7] = hides_follower */
   1,   /* field[1] = identity */
   2,   /* field[2] = identity_key */
@@ -3289,7 +3386,7 @@ static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__held_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 10 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
 {
@@ -3299,7 +3396,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
   "Streamdiff__V1__HeldReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeldReport),
-  10,
+  11,
   streamdiff__v1__held_report__field_descriptors,
   streamdiff__v1__held_report__field_indices_by_name,
   1,  streamdiff__v1__held_report__number_ranges,

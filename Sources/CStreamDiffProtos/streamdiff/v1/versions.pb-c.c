@@ -636,7 +636,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__amend_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__amend_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[15] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[16] =
 {
   {
     "keyspace",
@@ -818,10 +818,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "find_deploy_files",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, find_deploy_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
   14,   /* field[14] = batches */
   9,   /* field[9] = count_files */
+  15,   /* field[15] = find_deploy_files */
   6,   /* field[6] = if_root */
   10,   /* field[10] = if_version */
   4,   /* field[4] = keep */
@@ -839,7 +852,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 15 }
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -849,14 +862,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  15,
+  16,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[13] =
 {
   {
     "versions",
@@ -1002,6 +1015,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "lacks_deploy_files",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, lacks_deploy_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   3,   /* field[3] = draft */
@@ -1009,6 +1034,7 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   4,   /* field[4] = job */
   2,   /* field[2] = keep */
   1,   /* field[1] = kind */
+  12,   /* field[12] = lacks_deploy_files */
   11,   /* field[11] = ledger */
   8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
@@ -1021,7 +1047,7 @@ static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[2 + 1]
 {
   { 1, 0 },
   { 12, 10 },
-  { 0, 12 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -1031,7 +1057,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  12,
+  13,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   2,  streamdiff__v1__version_log__number_ranges,

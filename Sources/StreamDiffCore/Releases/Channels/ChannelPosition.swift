@@ -11,6 +11,10 @@ package struct ChannelPosition: Sendable {
   package let rollout: BatchRollout?
   /// That of the whole keyspace.
   package let ledger: ReleaseLedger
+  /// `true` spares a release the search for a deploy file.
+  package let lacksDeployFiles: Bool
+  /// Whether the keyspace has versions of keys, and not of files.
+  package let holdsKeys: Bool
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
@@ -23,6 +27,8 @@ package struct ChannelPosition: Sendable {
     moves = log?.moves ?? []
     index = log?.index ?? .zero
     rollout = log?.rollout
+    lacksDeployFiles = log?.lacksDeployFiles ?? true
+    holdsKeys = log?.kind == .plain
     current = versions.first { $0.tags.contains(channel.description) }
   }
 
@@ -160,7 +166,7 @@ extension ChannelPosition {
     rollout.flatMap { find(.number(VersionNumber($0.content.version))) }
   }
 
-  /// Whether the group has dropped a candidate, and all machines have returned. The channel needs attention until it moves, so
+  /// Whether the group has dropped a candidate, and all machines have returned. A status shows that until the channel moves, so
   /// a release of its own content, as after a revert, gets a new version.
   package var hasFailedCandidate: Bool { rollout.map { $0.needsPerson && !$0.holdsMachines } ?? false }
 

@@ -28,6 +28,8 @@ public enum Danger: String, CaseIterable, Sendable {
   case databases
   /// A file is open for writing.
   case openFiles = "open-files"
+  /// A machine of 0.10.0 would switch without running the commands of `.streamdiffdeploy`.
+  case oldMachines = "old-machines"
   /// A push would send its own token or keys.
   case credentials
   /// A push would send `.git` to a repository that is not encrypted.

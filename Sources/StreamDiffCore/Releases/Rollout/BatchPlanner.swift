@@ -254,7 +254,7 @@ package struct BatchPlanner: Sendable {
     guard machine.standing == .failed else { return }
     // A machine that keeps serving, on the candidate or on its good tree, is no reason to leave the others on the candidate.
     if rollout.isDropped, !machine.held.report.hasFailedStart { return }
-    let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
+    let isBeforeSwitch = [.pull, .held, .check, .migrate].contains(machine.held.report.failure?.stage)
     fail(machine, isBeforeSwitch ? .notReady : .failed, isLoss: false)
   }
 

@@ -87,6 +87,10 @@ package struct ChannelOverview: Sendable {
     return status
   }
 
+  package var failedCommands: [(failure: MachineReport.Failure, machines: [String])] {
+    reports.failedCommands
+  }
+
   /// The first machines that the verdict counts.
   package var attention: (machines: [RolloutStatus.Machine], unlisted: Int) {
     Self.shortened(notable.filter { reports.problem(of: $0) != nil })

@@ -25,7 +25,7 @@ extension ChannelPosition {
     return (other == nil && rollout != nil ? [fix(fleet.batch)] : []) + good + fleet.remedies
   }
 
-  /// What ends the verdict on a failed candidate, after all machines have left it. Its own job need not say so.
+  /// What follows a failed candidate, after all machines have left it. Its own job need not say so.
   func fixAfterDrop(by status: RolloutStatus) -> WayOut? {
     hasFailedCandidate ? fix(pace(by: status, after: nil)) : nil
   }
@@ -150,7 +150,7 @@ private struct IncidentFleet {
 
   /// What helps single machines, and leaves the channel where it is.
   var remedies: [WayOut] {
-    let isHeld = machines.contains { $0.state == .failed && $0.held.report.failure?.stage == .held }
+    let isHeld = machines.contains(where: \.isHeld)
     return (retry.map { [$0] } ?? []) + (isHeld ? [WayOut("To lift a hold", .releaseHold)] : [])
       + (forgetting.map { [$0] } ?? [])
   }

@@ -16,6 +16,8 @@ package struct HeldReport: Hashable, Sendable {
   /// Whether a single pull has taken the place of a follower that has not ended cleanly.
   package var hidesFollower: Bool = false
   package var standstill: Standstill = Standstill()
+  /// The machine's latest failure that had output, even if it is over.
+  package var failedCommand: MachineReport.Failure?
 
   package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
     self.report = report
@@ -38,6 +40,14 @@ package struct HeldReport: Hashable, Sendable {
     guard var check = report.failingCheck, isLiveFollower else { return nil }
     check.duration += age
     return check
+  }
+
+  /// What a caller sees who may not publish. The output of a command can hold a password.
+  package var withoutOutput: HeldReport {
+    var held = self
+    held.failedCommand = nil
+    held.report.failingCheck?.output = ""
+    return held
   }
 
   /// The newest report of each machine. One that has changed members has several.
@@ -116,6 +126,7 @@ package struct HeldReport: Hashable, Sendable {
   private func succeeding(_ earlier: HeldReport) -> HeldReport {
     var held = self
     held.report.inheritFailure(of: earlier.report)
+    held.failedCommand = failedCommand ?? earlier.failedCommand
     if !report.isOfFollower, earlier.hidesFollower || earlier.report.shouldFollow {
       held.hidesFollower = true
     }

@@ -7,6 +7,9 @@ package enum RolloutLimits {
   package static let destinationBytes: Int = 256
   package static let messageBytes: Int = 512
   package static let checkOutputBytes: Int = 160
+  /// The end of a failed command's output that a machine reports.
+  package static let outputLines: Int = 20
+  package static let outputBytes: Int = 4096
   /// The pause between two health checks.
   package static let checkInterval: Duration = .seconds(2)
   /// Health checks that must fail in a row. A single failure may be a hiccup of the check itself.
@@ -48,12 +51,15 @@ package struct MachineReport: Hashable, Sendable {
 
   package struct Failure: Hashable, Sendable {
     /// In the order of rollout.proto.
-    package enum Stage: String, CaseIterable, Sendable { case pull, held, check, exec, health }
+    package enum Stage: String, NumberedCase, Sendable { case pull, held, check, exec, health, migrate }
 
     package var stage: Stage
     /// What the machine tried to deploy; `nil` if it failed before it knew.
     package var content: Content?
+    /// Every reader sees it, so it must not quote a command's output.
     package var message: String
+    /// The end of the command's output, from `MachineReport.tail`. It may hold a secret; see `FailedCommands`.
+    package var output: String = ""
 
     package init(_ stage: Stage, at content: Content?, message: String) {
       self.stage = stage
@@ -65,6 +71,9 @@ package struct MachineReport: Hashable, Sendable {
       self.init(stage, at: content, message: MachineReport.fit(text.utf8, into: RolloutLimits.messageBytes))
     }
   }
+
+  /// What a machine does with the deploy file of a version. In the order of rollout.proto.
+  package enum DeployFileUse: String, NumberedCase, Sendable { case unsupported, declined, obeyed }
 
   package struct Download: Hashable, Sendable {
     package var version: UInt64
@@ -135,6 +144,9 @@ package struct MachineReport: Hashable, Sendable {
   /// `nil` without a result of `--health`.
   package var isHealthy: Bool?
   package var failingCheck: FailingCheck?
+  package var deployFile: DeployFileUse = .unsupported
+  /// The latest version whose `migrate` has succeeded on this machine; 0 for none.
+  package var migratedVersion: UInt64 = 0
 
   package init(name: String) { self.name = name }
 
@@ -142,8 +154,10 @@ package struct MachineReport: Hashable, Sendable {
   package var label: String { destination.isEmpty ? name : "\(name):\(destination)" }
   /// Also holds for a follower that has ended.
   package var isOfFollower: Bool { follows || hasStopped }
-  /// The failure of `--check` or `--exec`, which outlasts the process.
-  package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
+  /// The failure of `--check`, `migrate` or `--exec`, which outlasts the process.
+  package var commandFailure: Failure? {
+    failure.flatMap { [.check, .migrate, .exec].contains($0.stage) ? $0 : nil }
+  }
 
   /// `false` only if the report shows that the machine has neither `--exec` nor `--health`, so that a switch stops nothing.
   var mayHaveService: Bool {
@@ -174,6 +188,21 @@ package struct MachineReport: Hashable, Sendable {
     var fitted: String = printable(text.prefix(limit + 4))
     while fitted.utf8.count > limit { fitted.unicodeScalars.removeLast() }
     return fitted
+  }
+
+  /// The last lines of a command's output, printable and within the limits of `Failure.output`.
+  package static func tail(of output: some Sequence<UInt8>) -> String {
+    let lines = output.split { $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
+      .suffix(RolloutLimits.outputLines)
+    // Long lines give up their ends, so that one of them cannot displace all others.
+    var limit = RolloutLimits.outputBytes
+    while true {
+      let text = lines.map { line in
+        fit(line.map { $0 == UInt8(ascii: "\t") ? UInt8(ascii: " ") : $0 }, into: limit)
+      }.joined(separator: "\n")
+      if text.utf8.count <= RolloutLimits.outputBytes { return text }
+      limit -= limit / 4
+    }
   }
 }
 

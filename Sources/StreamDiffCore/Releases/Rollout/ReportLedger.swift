@@ -18,6 +18,7 @@ package struct ReportLedger: Sendable {
   package private(set) var own: ReportTable = ReportTable()
   package private(set) var copies: ReportCopies = ReportCopies()
   package private(set) var orders: OrderBook = OrderBook()
+  private var failedCommands: FailedCommands = FailedCommands()
   /// `nil` for a single server.
   private var place: (member: GroupMember, voters: Members)?
   private var links: [NodeID: ReportLink] = [:]
@@ -48,6 +49,8 @@ package struct ReportLedger: Sendable {
   package mutating func store(_ report: MachineReport, of machine: MachineKey, now: Duration) -> (
     outcome: ReportTable.Outcome, position: Int
   ) {
+    var report = report
+    failedCommands.take(from: &report, of: machine)
     let elsewhere = copies.reports(of: machine, now: now)
     let outcome = own.store(report, in: machine.keyspace, from: machine.identity, after: elsewhere, now: now)
     guard case .stored = outcome, let entry = own[machine] else { return (outcome, own.position) }
@@ -244,6 +247,10 @@ package struct ReportLedger: Sendable {
   ) -> MemberReports {
     var answer = MemberReports(member)
     answer.reports = own.reports(in: keyspace, now: now)
+    if let keyspace, var reports = answer.reports.removeValue(forKey: keyspace) {
+      failedCommands.add(to: &reports, in: keyspace)
+      answer.reports[keyspace] = reports
+    }
     answer.refusals = own.refusals(in: keyspace, now: now)
     answer.source = source
     answer.mirrored = copies.mirrored

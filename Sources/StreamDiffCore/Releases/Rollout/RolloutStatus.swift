@@ -7,6 +7,8 @@ package struct RolloutQuery: Hashable, Sendable {
   package var awaited: MachineReport.Content?
   package var afterRevision: UInt64?
   package var holdTime: Duration = .zero
+  /// Whether the answer has the output of commands. The server sets it, for a caller who may publish.
+  package var showsOutput: Bool = false
 
   package init() {}
 }
@@ -18,6 +20,8 @@ package struct RolloutStatus: Hashable, Sendable {
 
   package struct Counts: Hashable, Sendable {
     private var counts: [State: Int] = [:]
+    /// Those of the failed machines that a safeguard holds.
+    package var held: Int = 0
 
     package init() {}
 
@@ -27,6 +31,11 @@ package struct RolloutStatus: Hashable, Sendable {
     }
 
     package var total: Int { counts.values.reduce(0, +) }
+
+    fileprivate mutating func add(_ machine: Machine) {
+      self[machine.state] += 1
+      if machine.isHeld { held += 1 }
+    }
   }
 
   /// What a machine runs, and what it should run.
@@ -72,6 +81,9 @@ package struct RolloutStatus: Hashable, Sendable {
       self.state = state
       self.position = position
     }
+
+    /// A held machine has the state `failed`, on which scripts and earlier releases rely.
+    package var isHeld: Bool { state == .failed && held.report.failure?.stage == .held }
 
     /// Whether the live tree has the channel's version, however its service fares.
     package var runsChannel: Bool {
@@ -168,8 +180,8 @@ package struct RolloutStatus: Hashable, Sendable {
         held.report.turn = TurnReport(place: turn.place)
       }
       let machine: Machine = history.judge(held)
-      counts[machine.state] += 1
-      counted[machine.position, default: Counts()][machine.state] += 1
+      counts.add(machine)
+      counted[machine.position, default: Counts()].add(machine)
       let isExpiring = held.isLiveFollower && held.report.certificate?.isNear == true
       if held.report.hasEnded, held.isSilent { stopped[machine.position, default: 0] += 1 }
       if held.isNameShared { sharedNames += 1 }
@@ -259,8 +271,10 @@ extension RolloutStatus.Group {
 
 extension RolloutStatus.Machine {
   /// A failing check goes first, so that a short list of a large fleet shows the machine that holds up its rollout.
+  /// Then come the machines that have the output of a failure.
   fileprivate var order: (Int, String, String, String) {
-    (held.failingCheck == nil ? 1 : 0, held.report.name, held.report.destination, held.identity.name)
+    let rank = if held.failingCheck != nil { 0 } else if held.failedCommand != nil { 1 } else { 2 }
+    return (rank, held.report.name, held.report.destination, held.identity.name)
   }
 }
 

@@ -28,7 +28,11 @@ package struct FleetVerdict: Hashable, Sendable {
   ) {
     self.mirrorLag = mirrorLag
     isProvisional = status.machines.contains { status.presence(of: $0.held) == .reconnecting }
+    addMachines(of: status)
     for rollout in status.batches.map(\.rollout) where rollout.needsPerson {
+      // A failed release is history once all machines are well on the channel's version.
+      guard rollout.holdsMachines || problems.contains(where: { $0.channel == rollout.channel.description })
+      else { continue }
       problems.append(
         FleetProblem(
           kind: .halted, channel: rollout.channel.description,
@@ -41,7 +45,6 @@ package struct FleetVerdict: Hashable, Sendable {
           kind: .removed, channel: VersionTag.stable.description, summary: "the channel was removed",
           detail: "its machines get no releases, and a reader must name a version"))
     }
-    addMachines(of: status)
     if let mirrorLag, mirrorLag > lagLimit {
       problems.append(
         FleetProblem(

@@ -109,6 +109,8 @@ public struct VersionLog: Hashable, Sendable {
   package var ledger: ReleaseLedger = ReleaseLedger()
   /// Whether `stable` was ever removed. It may exist again.
   package var wasStableRemoved: Bool = false
+  /// Whether the server was asked, and has found a deploy file in no retained version.
+  package var lacksDeployFiles: Bool = false
   /// Only if the request has asked for it.
   package var lineage: Lineage?
   /// The applied index at which the log was read.

@@ -62,7 +62,7 @@ struct VersionService: Sendable {
     do {
       try await reads.admit(read.call)
       let applied = replica.store.appliedIndex
-      if !request.countsFiles, let known = lastHistories.withLock({ $0[tag] }),
+      if !request.countsFiles, !request.findsDeployFiles, let known = lastHistories.withLock({ $0[tag] }),
         known.keyspace.name == read.name, known.index == applied
       {
         return try await Self.response(describe(known), to: request, known)
@@ -75,6 +75,14 @@ struct VersionService: Sendable {
       var log = try await describe(history)
       if request.countsFiles, log.kind == .directory {
         await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
+      }
+      if request.findsDeployFiles {
+        let key: [UInt8] = DirectoryKey.record(Array(DeployFile.name.utf8))
+        // Damage must not keep a rollback from reading its channel. The client's own read reports it.
+        let mayHave: Bool? = try? await pool.run {
+          try view.anyVersionMayHave(key, in: history.keyspace.name)
+        }
+        log.lacksDeployFiles = log.kind != .directory || mayHave == false
       }
       return try Self.response(log, to: request, history)
     } catch {

@@ -53,8 +53,10 @@ struct RolloutService: Sendable {
 
   @Sendable private func status(_ bytes: ByteBuffer, _ stream: ServerStream) async throws {
     let request: RolloutRequest = try RolloutRequest(decoding: bytes)
-    let status: RolloutStatus = try await survey.status(
-      of: try KeyValueService.keyspace(request.keyspace), request.query)
+    let keyspace: KeyspaceName = try KeyValueService.keyspace(request.keyspace)
+    var query: RolloutQuery = request.query
+    query.showsOutput = stream.caller.rights.allows(Permission(.operator, in: .keyspace(keyspace)))
+    let status: RolloutStatus = try await survey.status(of: keyspace, query)
     try await Self.send(RolloutResponse(summaryOf: status), to: stream)
     for page in status.machines.pages(of: RolloutLimits.batchReports) {
       try await Self.send(RolloutResponse(page), to: stream)

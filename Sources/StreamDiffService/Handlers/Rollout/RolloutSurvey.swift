@@ -163,7 +163,7 @@ final class RolloutSurvey: Sendable {
       let view: StateView = try replica.view()
       let history = view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view) : nil
       let versions = history?.log().versions ?? []
-      let reports = findings.answers.reports(in: keyspace)
+      let reports = findings.answers.reports(in: keyspace).map { query.showsOutput ? $0 : $0.withoutOutput }
       var status: RolloutStatus = RolloutStatus(
         reports, versions: versions, query, rollouts: history?.rollouts ?? [],
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })

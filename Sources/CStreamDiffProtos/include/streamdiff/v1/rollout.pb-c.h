@@ -123,9 +123,28 @@ typedef enum _Streamdiff__V1__MachineReport__Failure__Stage {
   /*
    * --health fails for a version that the machine keeps
    */
-  STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HEALTH = 4
+  STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HEALTH = 4,
+  /*
+   * `migrate` failed, so the machine still runs its old version
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__MIGRATE = 5
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE)
 } Streamdiff__V1__MachineReport__Failure__Stage;
+/*
+ * What the machine does with the file .streamdiffdeploy of a version.
+ */
+typedef enum _Streamdiff__V1__MachineReport__DeployFileUse {
+  /*
+   * a plain pull; or the machine or a member runs 0.10.0
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__UNSUPPORTED = 0,
+  /*
+   * it was set up without consent
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__DECLINED = 1,
+  STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__OBEYED = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE)
+} Streamdiff__V1__MachineReport__DeployFileUse;
 typedef enum _Streamdiff__V1__MachineReport__Health {
   /*
    * no --health, or no result yet
@@ -210,7 +229,7 @@ struct  Streamdiff__V1__MachineReport__FailingCheck
    */
   uint64_t duration_ms;
   /*
-   * the last line of its standard error; at most 160 bytes
+   * the last line of its standard error; at most 160 bytes. A status has it only for publishers
    */
   char *output;
 };
@@ -309,13 +328,17 @@ struct  Streamdiff__V1__MachineReport__Failure
    */
   Streamdiff__V1__MachineReport__Content *content;
   /*
-   * at most 512 bytes
+   * at most 512 bytes. Every reader sees it, so it must not quote a command's output
    */
   char *message;
+  /*
+   * the command's last 20 lines, in at most 4,096 bytes. Members pass it on only in HeldReport.failed_command
+   */
+  char *output;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__FAILURE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__failure__descriptor) \
-    , STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__PULL, NULL, (char *)protobuf_c_empty_string }
+    , STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__PULL, NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__MachineReport
@@ -433,10 +456,15 @@ struct  Streamdiff__V1__MachineReport
    * rises while a long build reads or writes files, even if nothing is downloaded
    */
   uint32_t work_steps;
+  Streamdiff__V1__MachineReport__DeployFileUse deploy_file;
+  /*
+   * the latest version whose `migrate` has succeeded on this machine; 0 for none
+   */
+  uint64_t migrated_version;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0, NULL, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0, NULL, 0, STREAMDIFF__V1__MACHINE_REPORT__DEPLOY_FILE_USE__UNSUPPORTED, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -643,10 +671,14 @@ struct  Streamdiff__V1__RolloutCounts
   uint32_t failed;
   uint32_t silent;
   uint32_t unversioned;
+  /*
+   * those of `failed` whose stage is HELD
+   */
+  uint32_t held;
 };
 #define STREAMDIFF__V1__ROLLOUT_COUNTS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_counts__descriptor) \
-    , 0, 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutMember
@@ -746,10 +778,15 @@ struct  Streamdiff__V1__HeldReport
    * the processes in a row that have died before their first result
    */
   uint32_t restarts;
+  /*
+   * The machine's latest failure that had `output`, even if it is over. Only the member that has received it keeps it, in
+   * memory, and for at most 32 machines of a keyspace. A status has it only for callers who may publish to the keyspace.
+   */
+  Streamdiff__V1__MachineReport__Failure *failed_command;
 };
 #define STREAMDIFF__V1__HELD_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__held_report__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0, 0, 0 }
+    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, NULL }
 
 
 /*
@@ -1699,6 +1736,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__download
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__content__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__failure__stage__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__deploy_file_use__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__health__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor;

@@ -120,10 +120,14 @@ struct  Streamdiff__V1__VersionRequest
    * MoveInBatches
    */
   Streamdiff__V1__BatchPolicy *batches;
+  /*
+   * Log: fills VersionLog.lacks_deploy_files
+   */
+  protobuf_c_boolean find_deploy_files;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0, NULL }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -171,10 +175,14 @@ struct  Streamdiff__V1__VersionLog
    * Only from Log with a `tag` and without a `version`; absent if it is empty.
    */
   ProtobufCBinaryData ledger;
+  /*
+   * no retained version has the file .streamdiffdeploy; false if that is unknown
+   */
+  protobuf_c_boolean lacks_deploy_files;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, {0,NULL} }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, {0,NULL}, 0 }
 
 
 /*
