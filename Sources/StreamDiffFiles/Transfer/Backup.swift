@@ -193,7 +193,7 @@ extension StreamDiffClient {
       }
       try await Self.receive(request, from: rpc, observer) { response, offset in
         let bytes = response.data
-        try bytes.withUnsafeBytes { try file.write($0, at: UInt64(offset), path: path) }
+        try file.write(bytes, at: UInt64(offset), path: path)
         // Starts the write-back, so that the final sync is short and does not stall other users of the disk.
         _ = posix_fadvise(file.descriptor, offset, bytes.count, POSIX_FADV_DONTNEED)
       }

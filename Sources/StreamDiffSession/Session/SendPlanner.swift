@@ -360,7 +360,7 @@ public struct HeldOperations: Sendable {
     let (file, start) = (spill?.file, spill?.bytes ?? 0)
     let spilled = try await pool.run {
       let file = try file ?? SpillFile(in: space.directoryForOperations)
-      try bytes.withUnsafeBytes { try file.file.write($0, at: start, path: file.path) }
+      try file.file.write(bytes, at: start, path: file.path)
       return file
     }
     spill = (spilled, start + UInt64(bytes.count))
@@ -394,12 +394,9 @@ public struct HeldOperations: Sendable {
     _ spill: SpillFile, from start: UInt64, to end: UInt64
   ) throws -> (batch: [PlannedOperation], bytes: Int) {
     let size = Int(min(end - start, UInt64(batchBytes + OperationEncoding.maximumBytes)))
-    var bytes = [UInt8](repeating: 0, count: size)
-    let count = try bytes.withUnsafeMutableBytes {
-      try spill.file.read(into: $0, at: start, path: spill.path)
-    }
+    let bytes = try spill.file.bytes(at: start, count: size, path: spill.path)
     let read = try batch(bytes.span)
-    guard count == size, read.bytes > 0 else {
+    guard bytes.count == size, read.bytes > 0 else {
       throw FileError(.changed, path: spill.path, "a file of waiting operations was cut short")
     }
     return read

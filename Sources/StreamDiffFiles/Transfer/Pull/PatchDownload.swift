@@ -162,7 +162,7 @@ final class PatchDownload: Sendable {
   private func save(_ part: [UInt8], _ state: inout State) -> Bool {
     guard let saved = state.file else { return false }
     let offset = UInt64(Digest.byteCount) + state.received
-    guard (try? part.withUnsafeBytes { try saved.file.write($0, at: offset, path: saved.path) }) == nil else {
+    guard (try? saved.file.write(part, at: offset, path: saved.path)) == nil else {
       return true
     }
     sink?.savedPatch?.remove()
@@ -171,11 +171,9 @@ final class PatchDownload: Sendable {
 
   private func decodeSaved(_ state: inout State) throws {
     while state.decoded < state.received, let saved = state.file {
-      var part = [UInt8](repeating: 0, count: Int(min(Self.readBytes, state.received - state.decoded)))
+      let count = Int(min(Self.readBytes, state.received - state.decoded))
       let offset = UInt64(Digest.byteCount) + state.decoded
-      let count = try part.withUnsafeMutableBytes {
-        try saved.file.read(into: $0, at: offset, path: saved.path)
-      }
+      let part = try saved.file.bytes(at: offset, count: count, path: saved.path)
       guard count == part.count else { throw DamagedBeginning() }
       do { try decode(part, &state) } catch
         where inherited > 0 && (error is RootPatchError || error is SyncProtocolError)

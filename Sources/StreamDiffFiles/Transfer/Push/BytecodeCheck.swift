@@ -36,9 +36,6 @@ final class BytecodeCheck: Sendable {
 
   /// - Returns: nothing for a file that cannot be read, which is not sent either.
   private static func header(of path: [UInt8], in tree: RootedDirectory) -> [UInt8] {
-    guard let file = try? tree.file(path) else { return [] }
-    var bytes = [UInt8](repeating: 0, count: TimestampBytecode.headerBytes)
-    let count: Int = bytes.withUnsafeMutableBytes { (try? file.read(into: $0, at: 0, path: "")) ?? 0 }
-    return Array(bytes[..<count])
+    (try? tree.file(path).bytes(at: 0, count: TimestampBytecode.headerBytes)) ?? []
   }
 }

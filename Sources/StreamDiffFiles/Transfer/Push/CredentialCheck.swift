@@ -129,8 +129,6 @@ struct CredentialCheck: Sendable {
     let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return [] }
     let file = OpenFile(owning: descriptor)
-    var bytes = [UInt8](repeating: 0, count: PrivateKeyFile.maximumBytes)
-    let count: Int = bytes.withUnsafeMutableBytes { (try? file.read(into: $0, at: 0, path: "")) ?? 0 }
-    return Array(bytes[..<count])
+    return (try? file.bytes(at: 0, count: PrivateKeyFile.maximumBytes)) ?? []
   }
 }

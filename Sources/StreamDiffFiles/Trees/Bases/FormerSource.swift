@@ -185,10 +185,7 @@ struct FormerSource: Sendable {
   }
 
   private static func read(_ range: Range<Int>, of file: OpenFile) throws -> [UInt8] {
-    try [UInt8](unsafeUninitializedCapacity: range.count) { buffer, count in
-      let room = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: range.count)
-      count = try file.read(into: room, at: UInt64(range.lowerBound), path: "")
-    }
+    try file.bytes(at: UInt64(range.lowerBound), count: range.count)
   }
 }
 

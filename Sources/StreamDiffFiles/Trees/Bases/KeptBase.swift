@@ -257,7 +257,7 @@ package struct KeptBase: Sendable {
     // ext4 flushes a file that a rename puts in the place of another.
     unlinkat(directory.descriptor, Self.summaryName, 0)
     try create(Array(Self.summaryName.utf8), in: directory) { file in
-      try summary.encoded.withUnsafeBytes { try file.write($0, at: 0, path: path) }
+      try file.write(summary.encoded, at: 0, path: path)
     }
   }
 

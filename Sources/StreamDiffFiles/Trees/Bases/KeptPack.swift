@@ -40,12 +40,8 @@ struct KeptPack {
     let file = OpenFile(owning: descriptor)
     guard let size = try? file.status(path: "").st_size else { return nil }
     func tail(_ count: Int) -> LittleEndianReader {
-      guard count <= size else { return LittleEndianReader([UInt8]()) }
-      var read = [UInt8](repeating: 0, count: count)
-      let done = try? read.withUnsafeMutableBytes {
-        try file.read(into: $0, at: UInt64(size - count), path: "")
-      }
-      return LittleEndianReader(read.prefix(done ?? 0))
+      let bytes = count <= size ? try? file.bytes(at: UInt64(size - count), count: count) : nil
+      return LittleEndianReader(bytes ?? [])
     }
     var end = tail(4)
     guard let count = end.u32().map({ Int($0) }), 1...Self.maximumRows ~= count else { return nil }

@@ -120,9 +120,7 @@ struct UnnamedCopies: Sendable {
     guard let pack else { return }
     let finished = KeptPack(places: places, bytes: packBytes)
     _ = finished.supplies(&wanted) {
-      let written: Void? = try? finished.table.withUnsafeBytes {
-        try pack.write($0, at: packBytes, path: directory)
-      }
+      let written: Void? = try? pack.write(finished.table, at: packBytes, path: directory)
       return written != nil && Self.link(pack, as: finished.name, in: copy)
     }
   }

@@ -62,9 +62,7 @@ struct EntryFile: Sendable {
   }
 
   private func advice(for file: OpenFile) -> String? {
-    let head = [UInt8](unsafeUninitializedCapacity: InputDiagnosis.headBytes) { buffer, count in
-      count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
-    }
+    let head = (try? file.bytes(at: 0, count: InputDiagnosis.headBytes)) ?? []
     let diagnosis = InputDiagnosis(head: head, hasKey: format != .entries)
     return isDestination ? diagnosis?.adviceForDestination : diagnosis?.adviceForSource
   }
@@ -100,15 +98,9 @@ struct EntryFile: Sendable {
     // After a failure, the other threads must not wait for further input.
     defer { lines.stop() }
     while let block = try lines.next() {
-      let failure = block.bytes.withUnsafeBytes { bytes -> FileError? in
-        do throws(FileError) {
-          try parse(bytes, at: block.offset, lines, into: &sorter)
-          return nil
-        } catch {
-          return error
-        }
+      try block.bytes.withUnsafeBufferPointer { bytes throws(FileError) in
+        try parse(UnsafeRawBufferPointer(bytes), at: block.offset, lines, into: &sorter)
       }
-      if let failure { throw failure }
       meter.advance(UInt64(block.bytes.count))
     }
     try sorter.spill()
@@ -220,16 +212,10 @@ private final class LineBlocks: Sendable {
     try state.input?.copy(upTo: offset + UInt64(size - start))
     let wanted: Int = state.input.map { Int($0.count - offset) } ?? size - start
     bytes.append(contentsOf: repeatElement(0, count: wanted))
-    let result = bytes.withUnsafeMutableBytes { room -> Result<Int, FileError> in
-      do throws(FileError) {
-        return .success(
-          try file.read(into: UnsafeMutableRawBufferPointer(rebasing: room[start...]), at: offset, path: path)
-        )
-      } catch {
-        return .failure(error)
-      }
+    let count = try bytes.withUnsafeMutableBufferPointer { room throws(FileError) in
+      let unread = UnsafeMutableRawBufferPointer(room)[start...]
+      return try file.read(into: UnsafeMutableRawBufferPointer(rebasing: unread), at: offset, path: path)
     }
-    let count = try result.get()
     bytes.removeLast(wanted - count)
     state.offset += UInt64(count)
     return state.input?.hasEnded ?? (count < wanted)

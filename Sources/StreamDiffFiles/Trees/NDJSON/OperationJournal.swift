@@ -59,7 +59,7 @@ struct OperationJournal {
     var disk = statvfs()
     guard let file, fstatvfs(file.descriptor, &disk) == 0,
       UInt64(disk.f_bavail) * UInt64(disk.f_frsize) / Self.spaceFactor > size + UInt64(unwritten.count),
-      (try? unwritten.withUnsafeBytes { try file.write($0, at: size, path: path) }) != nil
+      (try? file.write(unwritten, at: size, path: path)) != nil
     else { return remove() }
     size += UInt64(unwritten.count)
     unwritten.removeAll(keepingCapacity: true)
@@ -88,8 +88,7 @@ struct OperationJournal {
 
   private func read(_ count: Int, at offset: UInt64, before end: UInt64) -> [UInt8]? {
     guard let file, count > 0, offset + UInt64(count) <= end else { return nil }
-    var bytes = [UInt8](repeating: 0, count: count)
-    let read = try? bytes.withUnsafeMutableBytes { try file.read(into: $0, at: offset, path: path) }
-    return read == count ? bytes : nil
+    let bytes = try? file.bytes(at: offset, count: count)
+    return bytes?.count == count ? bytes : nil
   }
 }

@@ -41,7 +41,7 @@ package struct PrivateDirectory: Sendable {
       throw FileError(.tooLarge, path: shown, "exceeds `ulimit -f`")
     }
     try replace(name, isDurable: isDurable) { file in
-      try bytes.withUnsafeBytes { try file.write($0, at: 0, path: shown) }
+      try file.write(bytes, at: 0, path: shown)
     }
   }
 

@@ -156,10 +156,20 @@ package var fileSizeLimit: UInt {
 
 extension OpenFile {
   /// - Returns: fewer than `count` bytes only at the end of the file.
-  package func bytes(at offset: UInt64, count: Int) throws -> [UInt8] {
+  package func bytes(at offset: UInt64, count: Int, path: @autoclosure () -> String = "") throws(FileError)
+    -> [UInt8]
+  {
     var bytes = [UInt8](repeating: 0, count: count)
-    let length = try bytes.withUnsafeMutableBytes { try read(into: $0, at: offset, path: "") }
+    let length = try bytes.withUnsafeMutableBufferPointer { buffer throws(FileError) in
+      try read(into: UnsafeMutableRawBufferPointer(buffer), at: offset, path: path())
+    }
     bytes.removeLast(count - length)
     return bytes
+  }
+
+  package func write(_ bytes: [UInt8], at offset: UInt64, path: @autoclosure () -> String) throws(FileError) {
+    try bytes.withUnsafeBufferPointer { buffer throws(FileError) in
+      try write(UnsafeRawBufferPointer(buffer), at: offset, path: path())
+    }
   }
 }

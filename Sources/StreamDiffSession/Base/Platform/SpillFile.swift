@@ -91,14 +91,9 @@ package struct SpillWriter {
   }
 
   package mutating func flush() throws(FileError) {
-    let result: Result<Void, FileError> = buffer.withUnsafeBytes { bytes in
-      do throws(FileError) {
-        return .success(try spill.write(bytes, at: flushed))
-      } catch {
-        return .failure(error)
-      }
+    try buffer.withUnsafeBufferPointer { bytes throws(FileError) in
+      try spill.write(UnsafeRawBufferPointer(bytes), at: flushed)
     }
-    try result.get()
     flushed += UInt64(buffer.count)
     buffer.removeAll(keepingCapacity: true)
   }

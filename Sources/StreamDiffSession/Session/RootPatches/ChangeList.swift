@@ -46,7 +46,7 @@ package struct ChangeList: Sendable {
       }
       do {
         let (file, start) = try spill ?? (space.makeFile(for: memoryBytes), 0)
-        try block.withUnsafeBytes { try file.file.write($0, at: UInt64(start), path: file.path) }
+        try file.file.write(block, at: UInt64(start), path: file.path)
         spill = (file, start + block.count)
         blocks.append(.spilled(file, start..<start + block.count))
       } catch {

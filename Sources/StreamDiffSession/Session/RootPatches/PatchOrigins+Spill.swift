@@ -29,13 +29,9 @@ private final class SegmentFile: Sendable {
       state?.end += UInt64(bytes.count)
       return (spill, end)
     }
-    try bytes.withUnsafeBytes { try spill.file.write($0, at: offset, path: spill.path) }
+    try spill.file.write(bytes, at: offset, path: spill.path)
     return { [count = bytes.count] in
-      var bytes = [UInt8](repeating: 0, count: count)
-      let found = try bytes.withUnsafeMutableBytes {
-        try spill.file.read(into: $0, at: offset, path: spill.path)
-      }
-      return bytes.dropLast(count - found)
+      try spill.file.bytes(at: offset, count: count, path: spill.path)
     }
   }
 }

@@ -66,7 +66,7 @@ package struct FileOrderedEntries {
     let limit: UInt64 = spill?.limit ?? file.freeBytes / 4
     spill = (file, limit)
     guard spilledBytes + buffer.count <= limit else { return false }
-    try buffer.withUnsafeBytes { try file.file.write($0, at: UInt64(spilledBytes), path: file.path) }
+    try file.file.write(buffer, at: UInt64(spilledBytes), path: file.path)
     spilledBytes += buffer.count
     buffer.removeAll(keepingCapacity: true)
     return true

@@ -25,16 +25,8 @@ enum EqualFiles {
   /// - Parameter group: at least two files of one size.
   private static func shareOfCopies(in group: [FoundEntry], _ tree: RootedDirectory) -> Double {
     let files = group.prefix(sampled.files)
-    let samples = files.compactMap { try? middle(of: $0, tree) }
+    let samples = files.compactMap { try? tree.file($0.path).bytes(at: $0.bytes / 2, count: sampled.bytes) }
     return Double(samples.count - Set(samples).count) / Double(files.count - 1)
   }
 
-  private static func middle(of entry: FoundEntry, _ tree: RootedDirectory) throws -> [UInt8] {
-    var bytes = [UInt8](repeating: 0, count: sampled.bytes)
-    let file = try tree.file(entry.path)
-    _ = try bytes.withUnsafeMutableBytes {
-      try file.read(into: $0, at: entry.bytes / 2, path: tree.display(entry.path))
-    }
-    return bytes
-  }
 }

@@ -238,30 +238,17 @@ final class PullJournal {
     var offset: UInt64 = 0
     let size = UInt64(try file.status(path: tree.display(name)).st_size)
     while offset + 8 <= size {
-      let head = try bytes(8, at: offset, of: file)
+      let head = try file.bytes(at: offset, count: 8, path: tree.name)
       var reader = LittleEndianReader(head)
       guard let count = reader.u32(), let checksum = reader.u32(), offset + 8 + UInt64(count) <= size else {
         break
       }
-      let body = try bytes(Int(count), at: offset + 8, of: file)
+      let body = try file.bytes(at: offset + 8, count: Int(count), path: tree.name)
       guard CRC32C(body.span.bytes).rawValue == checksum, let entry = Entry(body) else { break }
       entries.append(entry)
       offset += 8 + UInt64(count)
     }
     return entries
-  }
-
-  private func bytes(_ count: Int, at offset: UInt64, of file: OpenFile) throws(FileError) -> [UInt8] {
-    var bytes = [UInt8](repeating: 0, count: count)
-    let result = bytes.withUnsafeMutableBytes { room -> Result<Int, FileError> in
-      do throws(FileError) {
-        return .success(try file.read(into: room, at: offset, path: tree.name))
-      } catch {
-        return .failure(error)
-      }
-    }
-    bytes.removeLast(count - (try result.get()))
-    return bytes
   }
 
   func append(_ entry: Entry) throws(FileError) {
@@ -313,14 +300,7 @@ final class PullJournal {
     bytes.append(littleEndian: UInt32(body.count))
     bytes.append(littleEndian: CRC32C(body.span.bytes).rawValue)
     bytes += body
-    let result = bytes.withUnsafeBytes { bytes -> Result<Void, FileError> in
-      do throws(FileError) {
-        return .success(try file.write(bytes, at: length, path: tree.name))
-      } catch {
-        return .failure(error)
-      }
-    }
-    try result.get()
+    try file.write(bytes, at: length, path: tree.name)
     length += UInt64(bytes.count)
   }
 }

@@ -76,12 +76,9 @@ extension PiecePlacer {
       case .placed(_, _, let placed):
         return FileContent(pieces: placed.pieces.map(\.piece))
       case .operations(let operations, let values):
-        let result = operations.withUnsafeBytes { bytes in
-          Result { () throws(FileError) in
-            try write(values, of: bytes, to: file, in: tree)
-          }
+        return try operations.withUnsafeBufferPointer { bytes throws(FileError) in
+          try write(values, of: UnsafeRawBufferPointer(bytes), to: file, in: tree)
         }
-        return try result.get()
       }
     }
 

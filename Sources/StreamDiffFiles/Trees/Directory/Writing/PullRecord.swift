@@ -159,7 +159,7 @@ final class PullRecord {
     guard offset + UInt64(bytes.count) <= fileSizeLimit else {
       throw FileError(.tooLarge, path: shownPath, "exceeds `ulimit -f`")
     }
-    try bytes.withUnsafeBytes { try file.write($0, at: offset, path: shownPath) }
+    try file.write(bytes, at: offset, path: shownPath)
   }
 
   private var shownPath: String { "the record of \(PathText.display(header.path))" }

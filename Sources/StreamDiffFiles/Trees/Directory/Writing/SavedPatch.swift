@@ -26,10 +26,9 @@ package struct SavedPatch: Sendable {
     let descriptor = open(PathText.cString(path), O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return nil }
     let file = OpenFile(owning: descriptor)
-    var bytes = [UInt8](repeating: 0, count: Digest.byteCount)
     guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
       status.st_uid == geteuid(), status.st_nlink == 1,
-      (try? bytes.withUnsafeMutableBytes { try file.read(into: $0, at: 0, path: path) }) == Digest.byteCount
+      let bytes = try? file.bytes(at: 0, count: Digest.byteCount), bytes.count == Digest.byteCount
     else { return nil }
     let position = PatchPosition(
       patches: Digest(copying: bytes.span.bytes), offset: UInt64(status.st_size) - UInt64(Digest.byteCount))
@@ -46,7 +45,7 @@ package struct SavedPatch: Sendable {
     let descriptor = open(PathText.cString(path), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { return nil }
     let file = OpenFile(owning: descriptor)
-    guard (try? patches.bytes.withUnsafeBytes { try file.write($0, at: 0, path: path) }) != nil else {
+    guard (try? file.write(patches.bytes, at: 0, path: path)) != nil else {
       remove()
       return nil
     }
