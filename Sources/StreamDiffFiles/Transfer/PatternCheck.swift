@@ -46,7 +46,7 @@ package enum PatternCheck {
 
   /// Skips what it cannot list, because the transfer neither sends nor deletes that.
   private static func walk(_ path: String, for review: inout PatternReview) {
-    guard review.needsEntries(of: []), let tree = try? RootedDirectory(opening: TreeLocation(directory: path))
+    guard review.needsEntries(of: []), let tree = try? RootedDirectory(directory: path)
     else { return }
     var directories: [[UInt8]] = [[]]
     while let directory = directories.popLast() {

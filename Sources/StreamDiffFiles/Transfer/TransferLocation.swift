@@ -36,11 +36,10 @@ package enum TransferLocation: Sendable {
   /// - Throws: `ClientFailure` for a path that leads nowhere.
   func isDirectory() throws(ClientFailure) -> Bool {
     guard case .path(let path) = self else { return false }
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0 else {
+    guard let status = PathText.status(path) else {
       throw ClientFailure(.failed, "\(path): \(String(cString: strerror(errno)))")
     }
-    return status.st_mode & S_IFMT == S_IFDIR
+    return status.isDirectory
   }
 }
 

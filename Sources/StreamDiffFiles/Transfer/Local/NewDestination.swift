@@ -36,8 +36,7 @@ final class NewDestination: Sendable {
   /// Creates the directory with `undecidedMode`. Where that mode cannot be set or undone, the sink creates an ordinary one.
   func create() {
     let name = PathText.cString(path)
-    var status = stat()
-    guard mkdir(name, Self.undecidedMode) == 0, stat(name, &status) == 0 else { return }
+    guard mkdir(name, Self.undecidedMode) == 0, let status = PathText.status(path) else { return }
     if !Self.hasUndecidedMode(status) { rmdir(name) }
   }
 
@@ -74,13 +73,8 @@ final class NewDestination: Sendable {
   }
 
   private static func isUndecided(_ path: String) -> Bool {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, hasUndecidedMode(status),
-      let listing = opendir(PathText.cString(path))
-    else { return false }
-    defer { closedir(listing) }
-    // An empty directory has "." and "..".
-    return (1...3).contains { _ in readdir(listing) == nil }
+    guard let status = PathText.status(path), hasUndecidedMode(status) else { return false }
+    return (try? RootedDirectory(directory: path).names(in: []))?.isEmpty == true
   }
 
   private static func hasUndecidedMode(_ status: stat) -> Bool {

@@ -33,7 +33,7 @@ extension Exclusions {
     for directory in ancestors where !directory.isEmpty {
       let path = "\(destination)/\(PathText.string(directory.dropLast()))"
       var status = stat()
-      guard lstat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT != S_IFDIR else { continue }
+      guard lstat(PathText.cString(path), &status) == 0, !status.isDirectory else { continue }
       throw ClientFailure(
         .refused,
         "--path leads through \(printable(PathText.bytes(path))), which is a file or a link. If the keyspace has a link "
@@ -47,11 +47,11 @@ extension Exclusions {
     guard let selection, PathText.exists(destination) else { return nil }
     var patterns = self
     patterns.selection = nil
-    let tree = try RootedDirectory(opening: TreeLocation(directory: destination))
+    let tree = try RootedDirectory(directory: destination)
     for directory in ancestors {
-      guard let status = try? tree.status(of: directory), status.st_mode & S_IFMT == S_IFDIR else { continue }
+      guard let status = try? tree.status(of: directory), status.isDirectory else { continue }
       for name in try tree.names(in: directory) where !TemporaryName.matches(name) {
-        let isDirectory = try tree.status(of: directory + name).st_mode & S_IFMT == S_IFDIR
+        let isDirectory = try tree.status(of: directory + name).isDirectory
         let path = directory + name + (isDirectory ? [UInt8(ascii: "/")] : [])
         if !selection.includes(path), !patterns.contains(path) { return path }
       }

@@ -74,15 +74,13 @@ struct CredentialCheck: Sendable {
 
   /// Checks a source that is a file of NDJSON.
   func check(linesIn path: String) throws(ClientFailure) {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0 else { return }
+    guard let status = PathText.status(path) else { return }
     try check([FoundEntry(PathText.bytes(path), status, isArchive: false)], in: nil)
   }
 
   /// - Returns: `nil` unless the path leads to a regular file.
   private static func stamp(ofFile path: String) -> FileStamp? {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return nil }
+    guard let status = PathText.status(path), status.isFile else { return nil }
     return FileStamp(status)
   }
 
@@ -95,7 +93,7 @@ struct CredentialCheck: Sendable {
   private static func neighbors(of authority: String, in directory: String)
     -> [(FileStamp.Identity, Neighbor)]
   {
-    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),
+    guard let tree = try? RootedDirectory(directory: directory),
       let names = try? tree.names(in: [])
     else { return [] }
     var neighbors: [(FileStamp.Identity, Neighbor)] = []
@@ -126,9 +124,7 @@ struct CredentialCheck: Sendable {
 
   /// - Returns: nothing for a file that cannot be read, since that is not sent either.
   private static func content(of path: String) -> [UInt8] {
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return [] }
-    let file = OpenFile(owning: descriptor)
-    return (try? file.bytes(at: 0, count: PrivateKeyFile.maximumBytes)) ?? []
+    (try? OpenFile.opening(path, O_RDONLY | O_NONBLOCK)?.bytes(at: 0, count: PrivateKeyFile.maximumBytes))
+      ?? []
   }
 }

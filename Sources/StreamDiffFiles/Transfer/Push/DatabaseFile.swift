@@ -16,7 +16,7 @@ struct DatabaseFile {
 
   /// - Returns: `nil` for any other file, and for one that cannot be read.
   fileprivate init?(at given: String) {
-    guard let path = PathText.resolved(given), let file = OpenFile(regularFileAt: path),
+    guard let path = PathText.resolved(given), let file = Self.open(path),
       let header = try? file.bytes(at: 0, count: Self.headerBytes),
       header.count == Self.headerBytes, header.starts(with: SQLiteLog.databaseHeader)
     else { return nil }
@@ -30,14 +30,17 @@ struct DatabaseFile {
 
   /// The present stamps of the files in `SQLiteUnit.members`; `nil` for one that is missing.
   var stamps: [FileStamp?] {
-    SQLiteUnit.members(of: PathText.bytes(path)).map { member in
-      var status = stat()
-      return withCString(member) { stat($0, &status) } == 0 ? FileStamp(status) : nil
+    SQLiteUnit.members(of: PathText.bytes(path)).map {
+      PathText.status(PathText.string($0)).map(FileStamp.init)
     }
   }
 
+  private static func open(_ path: String) -> OpenFile? {
+    PathText.isFile(path) ? OpenFile.opening(path, O_RDONLY | O_NONBLOCK) : nil
+  }
+
   private var hasHotJournal: Bool {
-    let header = try? OpenFile(regularFileAt: path + "-journal")?.bytes(
+    let header = try? Self.open(path + "-journal")?.bytes(
       at: 0, count: SQLiteLog.hotJournalHeader.count)
     return header == SQLiteLog.hotJournalHeader
   }
@@ -91,14 +94,5 @@ extension DirectorySource {
       found.hasLog = content.entry(WriteAheadFile.log(of: path)) != nil
       return found
     }
-  }
-}
-
-extension OpenFile {
-  fileprivate convenience init?(regularFileAt path: String) {
-    guard PathText.isFile(path) else { return nil }
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    self.init(owning: descriptor)
   }
 }

@@ -11,8 +11,7 @@ struct DatabaseLog {
 
   /// - Returns: `nil` unless the path leads to a file that is long enough to hold a commit.
   init?(at path: String) {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG,
+    guard let status = PathText.status(path), status.isFile,
       status.st_size > SQLiteLog.headerBytes
     else { return nil }
     self.path = path
@@ -25,10 +24,9 @@ struct DatabaseLog {
   /// A checkpoint leaves the log in place, so only the pages show whether its commits are in the database. Blocks.
   /// - Returns: `nil` if the log cannot be read or understood, is too long, or has changed meanwhile.
   func hasCommits(missingFrom database: OpenFile) -> Bool? {
-    guard stamp.size <= Self.maximumBytes else { return nil }
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
+    guard stamp.size <= Self.maximumBytes, let file = OpenFile.opening(path, O_RDONLY | O_NONBLOCK) else {
+      return nil
+    }
     do {
       guard var log = SQLiteLog(header: try file.bytes(at: 0, count: SQLiteLog.headerBytes)) else {
         return nil

@@ -101,8 +101,7 @@ struct BaseStore: Sendable {
   /// Why the automatic copies cannot serve a release as they should; `nil` if nothing is known against them.
   func problem(for channel: VersionTag?, replacing baseline: Baseline) -> String? {
     for path in [cache, "\(cache)/\(Policy.automatic.rawValue)"] {
-      var status = stat()
-      guard stat(PathText.cString(path), &status) == 0, status.st_uid != geteuid(),
+      guard let status = PathText.status(path), status.st_uid != geteuid(),
         path != cache || status.st_mode & 0o002 == 0
       else { continue }
       return

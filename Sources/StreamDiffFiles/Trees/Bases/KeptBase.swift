@@ -185,7 +185,7 @@ package struct KeptBase: Sendable {
     let edits =
       mayEdit ? KeptEdit.plan(for: wanted, taking: &outdated, in: directory, former: loadIndex) : [:]
     // Old contents go first, so that two versions never need space together.
-    for name in outdated { _ = withCString(name) { unlinkat(directory.descriptor, $0, 0) } }
+    for name in outdated { directory.removeEntry(name) }
     // In a new file, zeros become holes.
     func piecesToWrite(_ name: [UInt8], _ entry: DirectoryEntry) -> [FileContent.Piece] {
       edits[name]?.pieces ?? entry.file?.pieces.filter { $0.digest != KeptRuns.digestOfZeros } ?? []
@@ -241,7 +241,7 @@ package struct KeptBase: Sendable {
 
   /// Shares its packs and files with another copy that wants them.
   private func supply(_ wanted: inout [[UInt8]: DirectoryEntry], in directory: OpenFile) {
-    guard let files = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return }
+    guard let files = try? RootedDirectory(directory: path) else { return }
     for pack in Self.packs(in: files) { _ = pack.supplies(&wanted) { link(pack.name, into: directory) } }
     wanted = wanted.filter { !link($0.key, into: directory) }
   }
@@ -332,14 +332,14 @@ package struct KeptBase: Sendable {
   /// The disk space that the copy takes, or will take when it is complete. Blocks.
   var diskBytes: UInt64 {
     if let summary { return summary.diskBytes }
-    guard let files = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return 0 }
+    guard let files = try? RootedDirectory(directory: path) else { return 0 }
     let names = (try? files.names(in: [])) ?? []
     return names.compactMap { try? files.status(of: $0) }.reduce(0) { $0 + 512 * UInt64($1.st_blocks) }
   }
 
   /// The other copies in its folder, with the most recently used one first. Blocks.
   func neighbors() -> [KeptBase] {
-    guard let copies = try? RootedDirectory(opening: TreeLocation(directory: parent)) else { return [] }
+    guard let copies = try? RootedDirectory(directory: parent) else { return [] }
     var found: [(copy: KeptBase, used: (Int, Int))] = []
     for entry in (try? copies.names(in: [])) ?? [] {
       guard let other = Digest(hex: PathText.string(entry)), other != name,
@@ -360,12 +360,12 @@ package struct KeptBase: Sendable {
 
   /// Blocks, and ignores failures.
   func remove() {
-    try? RootedDirectory(opening: TreeLocation(directory: parent)).removeTree(Array("\(name)/".utf8))
+    try? RootedDirectory(directory: parent).removeTree(Array("\(name)/".utf8))
   }
 
   /// Removes the idle copies of all keyspaces. Blocks, and ignores failures.
   func pruneIdle() {
-    guard let copies = try? RootedDirectory(opening: TreeLocation(directory: parent)) else { return }
+    guard let copies = try? RootedDirectory(directory: parent) else { return }
     for name in (try? copies.names(in: [])) ?? [] where Digest(hex: PathText.string(name)) != nil {
       guard let status = try? copies.status(of: name), status.st_mtim.tv_sec < time(nil) - Self.idleSeconds
       else { continue }

@@ -43,10 +43,9 @@ struct KeptEdit {
       return nil
     }
     let name = old.keptName
-    var status = stat()
     // Another copy may share it. A tool that removes duplicates may even have linked it to one of the user's files.
-    guard withCString(name, { fstatat(directory.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0,
-      status.st_mode & S_IFMT == S_IFREG, status.st_nlink == 1, status.st_size == old.size
+    guard let status = directory.status(ofEntry: name[...]),
+      status.isFile, status.st_nlink == 1, status.st_size == old.size
     else { return nil }
     self.name = name
     self.pieces = pieces

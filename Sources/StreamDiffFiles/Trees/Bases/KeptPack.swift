@@ -33,12 +33,9 @@ struct KeptPack {
   }
 
   private init?(reading name: [UInt8], in directory: OpenFile) {
-    let descriptor = withCString(name) {
-      openat(directory.descriptor, $0, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    }
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    guard let size = try? file.status(path: "").st_size else { return nil }
+    guard let file = directory.openEntry(name[...], O_RDONLY | O_NOFOLLOW | O_NONBLOCK),
+      let size = try? file.status(path: "").st_size
+    else { return nil }
     func tail(_ count: Int) -> LittleEndianReader {
       let bytes = count <= size ? try? file.bytes(at: UInt64(size - count), count: count) : nil
       return LittleEndianReader(bytes ?? [])

@@ -97,9 +97,10 @@ struct UnnamedCopies: Sendable {
   }
 
   private func create() throws(FileError) -> OpenFile {
-    let descriptor = open(PathText.cString(directory), PendingFile.unnamed | O_RDWR | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { throw .system("create", path: directory) }
-    return OpenFile(owning: descriptor)
+    guard let file = OpenFile.opening(directory, PendingFile.unnamed | O_RDWR) else {
+      throw .system("create", path: directory)
+    }
+    return file
   }
 
   // MARK: Naming

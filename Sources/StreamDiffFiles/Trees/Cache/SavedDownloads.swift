@@ -141,9 +141,8 @@ package final class SavedDownloads: Sendable {
   private func create(at offset: Int, of object: Digest) -> Extent? {
     for directory in directories {
       let path = "\(directory)/\(owner)-\(object)-\(offset)\(Self.suffix)"
-      let descriptor = open(PathText.cString(path), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-      guard descriptor >= 0 else { continue }
-      let spill = SpillFile(OpenFile(owning: descriptor), path: path)
+      guard let file = OpenFile.opening(path, O_RDWR | O_CREAT | O_EXCL) else { continue }
+      let spill = SpillFile(file, path: path)
       return Extent(object: object, range: offset..<offset, spill: spill, path: path)
     }
     guard let spill = try? spool.makeFile(for: maximumBytes) else { return nil }
@@ -151,7 +150,7 @@ package final class SavedDownloads: Sendable {
   }
 
   private func extents(in directory: String) -> [(extent: Extent, modified: UInt64)] {
-    let names = (try? RootedDirectory(opening: TreeLocation(directory: directory)).names(in: [])) ?? []
+    let names = (try? RootedDirectory(directory: directory).names(in: [])) ?? []
     return names.filter { $0.suffix(Self.suffix.count).elementsEqual(Self.suffix.utf8) }
       .compactMap { reopen(PathText.string($0), in: directory) }
   }
@@ -162,11 +161,8 @@ package final class SavedDownloads: Sendable {
       return nil
     }
     let path = "\(directory)/\(name)"
-    let descriptor = open(PathText.cString(path), O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid(), status.st_nlink == 1, let size = UInt32(exactly: status.st_size)
+    guard let file = OpenFile.opening(path, O_RDWR | O_NOFOLLOW | O_NONBLOCK), let status = file.ownStatus,
+      status.st_nlink == 1, let size = UInt32(exactly: status.st_size)
     else { return nil }
     guard words[0] == owner else {
       if status.st_mtim.tv_sec < time(nil) - Self.lifetime { unlink(PathText.cString(path)) }

@@ -17,8 +17,7 @@ package enum ServedTime {
 
   /// Gives a file that was just written a later time than its path has in the live tree. Blocks.
   package static func advance(of path: [UInt8], in tree: RootedDirectory, beyond liveTree: String) {
-    var served = stat()
-    guard stat(PathText.cString("\(liveTree)/\(PathText.string(path))"), &served) == 0,
+    guard let served = PathText.status("\(liveTree)/\(PathText.string(path))"),
       let (parent, name) = try? tree.parent(of: path),
       let own = try? tree.status(of: path, named: name, in: parent), own.st_nlink == 1,
       let time = following(served, insteadOf: own.st_mtim.tv_sec)

@@ -119,7 +119,7 @@ struct StoredDevices {
 
   private static func uuid(ofXFSAt path: String, _ status: stat) -> [UInt8]? {
     let resolved = PathText.resolved(path) ?? path
-    let place = status.st_mode & S_IFMT == S_IFDIR ? resolved : PathText.split(resolved).directory
+    let place = status.isDirectory ? resolved : PathText.split(resolved).directory
     guard let directory = try? TreeLocation(directory: place).openDirectory(O_RDONLY),
       (try? directory.status(path: place))?.st_dev == status.st_dev
     else { return nil }

@@ -84,10 +84,8 @@ struct EntryFile: Sendable {
   }
 
   static func open(_ path: String) throws(FileError) -> OpenFile {
-    let descriptor = Glibc.open(PathText.cString(path), O_RDONLY | O_CLOEXEC | O_NONBLOCK)
-    guard descriptor >= 0 else { throw .system("open", path: path) }
-    let file = OpenFile(owning: descriptor)
-    guard try file.status(path: path).st_mode & S_IFMT == S_IFREG else {
+    guard let file = OpenFile.opening(path, O_RDONLY | O_NONBLOCK) else { throw .system("open", path: path) }
+    guard try file.status(path: path).isFile else {
       throw FileError(.malformed, path: path, "neither a directory nor a regular file")
     }
     return file

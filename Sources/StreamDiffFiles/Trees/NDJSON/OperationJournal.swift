@@ -15,7 +15,7 @@ struct OperationJournal {
   private static let headBytes: Int = 8
 
   private let directory: OpenFile
-  private let name: [CChar]
+  private let name: [UInt8]
   private let path: String
   private var file: OpenFile?
   private var size: UInt64 = 0
@@ -25,7 +25,7 @@ struct OperationJournal {
   /// Takes over the journal of an earlier pull, unless that pull still runs.
   init(in directory: OpenFile, named name: String) {
     self.directory = directory
-    self.name = PathText.cString(name)
+    self.name = PathText.bytes(name)
     path = name
     open(adding: 0)
   }
@@ -66,7 +66,7 @@ struct OperationJournal {
   }
 
   mutating func remove() {
-    if file != nil { unlinkat(directory.descriptor, name, 0) }
+    if file != nil { directory.removeEntry(name) }
     (file, unwritten, hasEnded) = (nil, [], true)
   }
 
@@ -74,16 +74,11 @@ struct OperationJournal {
   mutating func close() { (file, unwritten, hasEnded) = (nil, [], true) }
 
   private mutating func open(adding flags: Int32) {
-    let descriptor = openat(
-      directory.descriptor, name, O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC | flags, 0o600)
-    guard descriptor >= 0 else { return }
-    let opened = OpenFile(owning: descriptor)
+    guard let opened = directory.openEntry(name[...], O_RDWR | O_NOFOLLOW | O_NONBLOCK | flags) else {
+      return
+    }
     // Another user must not get the values by leaving a file of this name.
-    guard flock(descriptor, LOCK_EX | LOCK_NB) == 0, let status = try? opened.status(path: path),
-      status.st_uid == geteuid(),
-      status.st_mode & S_IFMT == S_IFREG, status.st_nlink == 1
-    else { return }
-    file = opened
+    if flock(opened.descriptor, LOCK_EX | LOCK_NB) == 0, opened.ownStatus?.st_nlink == 1 { file = opened }
   }
 
   private func read(_ count: Int, at offset: UInt64, before end: UInt64) -> [UInt8]? {

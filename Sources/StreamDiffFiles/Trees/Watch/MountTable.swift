@@ -35,13 +35,10 @@ package struct Mount: Hashable, Sendable {
 
 /// The mounts of this process. It is empty without `/proc`.
 package final class MountTable: Sendable {
-  private let file: OpenFile?
+  private let file: OpenFile? = OpenFile.opening("/proc/self/mountinfo", O_RDONLY)
   private let cached = Mutex<[Mount]?>(nil)
 
-  package init() {
-    let descriptor = open("/proc/self/mountinfo", O_RDONLY | O_CLOEXEC)
-    file = descriptor < 0 ? nil : OpenFile(owning: descriptor)
-  }
+  package init() {}
 
   /// The mounts above, at and below a directory, except for excluded ones.
   /// - Parameter root: absolute, without links, and ends in "/".

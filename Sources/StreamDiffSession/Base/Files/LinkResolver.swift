@@ -24,9 +24,8 @@ final class LinkResolver {
   private var ordinaryDevices: Set<dev_t> = []
 
   init(_ links: CopiedLinks) {
-    var status = stat()
-    for secret in links.secrets where stat(PathText.cString(secret.path), &status) == 0 {
-      secrets[FileStamp(status).identity] = secret
+    for secret in links.secrets {
+      if let status = PathText.status(secret.path) { secrets[FileStamp(status).identity] = secret }
     }
   }
 
@@ -38,8 +37,7 @@ final class LinkResolver {
   func status(of name: ArraySlice<UInt8>, in parent: OpenFile, path: @autoclosure () -> String)
     throws(FileError) -> stat?
   {
-    let descriptor = withCString(name) { openat(parent.descriptor, $0, RootedDirectory.pathOnly | O_CLOEXEC) }
-    guard descriptor < 0 else { return try check(OpenFile(owning: descriptor), path: path()) }
+    if let file = parent.openEntry(name, RootedDirectory.pathOnly) { return try check(file, path: path()) }
     let failure = FileError.system("stat", path: path())
     guard let target = Self.target(of: name, in: parent) else {
       if failure.errorNumber == ENOENT { return nil }

@@ -25,7 +25,7 @@ package final class PendingFile: Sendable {
     defer { free(resolved) }
     let path = resolved.map { String(cString: $0) } ?? destination
     var status = stat()
-    if path.isEmpty || stat(path, &status) == 0 && status.st_mode & S_IFMT != S_IFREG {
+    if path.isEmpty || stat(path, &status) == 0 && !status.isFile {
       throw FileError(
         .refused, path: destination, "is not a regular file: name the file to write, or - for standard output"
       )

@@ -21,14 +21,10 @@ package struct PrivateDirectory: Sendable {
   }
 
   package static func read(_ path: String, limit: Int, marksUse: Bool = true) -> [UInt8]? {
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    // Another user's file could hide changes.
-    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid(), status.st_size <= limit
+    guard let file = OpenFile.opening(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK), let status = file.ownStatus,
+      status.st_size <= limit
     else { return nil }
-    if marksUse { futimens(descriptor, nil) }  // `prune` goes by the time of the last use
+    if marksUse { futimens(file.descriptor, nil) }  // `prune` goes by the time of the last use
     return [UInt8](unsafeUninitializedCapacity: Int(status.st_size)) { buffer, count in
       count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
     }
@@ -68,12 +64,8 @@ package struct PrivateDirectory: Sendable {
   /// Opens or creates a file of this user, and locks it until it is closed.
   /// - Returns: `nil` if that fails, or another process holds the lock.
   package func lockedFile(_ name: Digest) -> (file: OpenFile, inode: UInt64)? {
-    guard Self.create(directory) else { return nil }
-    let descriptor = open(PathText.cString(path(of: name)), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    guard let status = try? file.status(path: ""), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid(), flock(descriptor, LOCK_EX | LOCK_NB) == 0
+    guard Self.create(directory), let file = OpenFile.opening(path(of: name), O_RDWR | O_CREAT | O_NOFOLLOW),
+      let status = file.ownStatus, flock(file.descriptor, LOCK_EX | LOCK_NB) == 0
     else { return nil }
     return (file, UInt64(status.st_ino))
   }
@@ -81,9 +73,10 @@ package struct PrivateDirectory: Sendable {
   private func opened() throws(FileError) -> OpenFile {
     let shown = printable(PathText.bytes(directory))
     guard Self.create(directory) else { throw FileError(.io, path: shown, "the directory cannot be created") }
-    let descriptor = open(PathText.cString(directory), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw .system("open", path: shown) }
-    return OpenFile(owning: descriptor)
+    guard let file = OpenFile.opening(directory, O_RDONLY | O_DIRECTORY) else {
+      throw .system("open", path: shown)
+    }
+    return file
   }
 
   package static func create(_ directory: String) -> Bool {
@@ -99,16 +92,16 @@ package struct PrivateDirectory: Sendable {
 
   /// Removes all other files.
   package func keep(_ names: [Digest]) {
-    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)) else { return }
+    guard let tree = try? RootedDirectory(directory: directory) else { return }
     let kept = Set(names.map { Array("\($0)\(suffix)".utf8) })
     for file in (try? tree.names(in: [])) ?? [] where !kept.contains(file) {
-      _ = withCString(file) { unlinkat(tree.root.descriptor, $0, 0) }
+      tree.root.removeEntry(file)
     }
   }
 
   /// Removes the least recently used files beyond the limits, and those that have not been used for 30 days.
   package func prune(keepingFiles maximumFiles: Int, bytes maximumBytes: Int) {
-    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),
+    guard let tree = try? RootedDirectory(directory: directory),
       let names = try? tree.names(in: [])
     else { return }
     let files = names.filter { $0.dropFirst(2 * Digest.byteCount).elementsEqual(suffix.utf8) }
@@ -119,7 +112,7 @@ package struct PrivateDirectory: Sendable {
       bytes += Int(file.status.st_size)
       let isIdle = file.status.st_mtim.tv_sec < time(nil) - 30 * 86400
       guard isIdle || rank >= maximumFiles || bytes > maximumBytes else { continue }
-      _ = withCString(file.name) { unlinkat(tree.root.descriptor, $0, 0) }
+      tree.root.removeEntry(file.name)
     }
   }
 }

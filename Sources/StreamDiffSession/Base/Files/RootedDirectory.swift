@@ -41,6 +41,10 @@ package final class RootedDirectory {
     self.init(root: try location.openDirectory(location.file == nil ? O_RDONLY : Self.pathOnly), at: location)
   }
 
+  package convenience init(directory: String) throws(FileError) {
+    try self.init(opening: TreeLocation(directory: directory))
+  }
+
   /// Makes a path printable, for messages.
   package func display(_ path: [UInt8]) -> String { "\(name)/\(printable(local(path)))" }
 
@@ -74,8 +78,7 @@ package final class RootedDirectory {
       guard let status = try links.status(of: name, in: parent, path: display(path)) else { throw gone(path) }
       return status
     }
-    var status = stat()
-    guard withCString(name, { fstatat(parent.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0 else {
+    guard let status = parent.status(ofEntry: name) else {
       throw errno == ENOENT ? gone(path) : .system("stat", path: display(path))
     }
     return status
@@ -100,15 +103,11 @@ package final class RootedDirectory {
 
   package func openEntry(_ path: [UInt8], _ flags: Int32) throws(FileError) -> OpenFile {
     let (parent, name) = try parent(of: path)
-    let descriptor = withCString(name) {
-      openat(parent.descriptor, $0, flags | noFollow | O_CLOEXEC)
-    }
-    guard descriptor >= 0 else {
+    guard let file = parent.openEntry(name, flags | noFollow) else {
       if errno == ENOENT { throw gone(path) }
       if errno == ELOOP { throw changed(path) }
       throw .system("open", path: display(path))
     }
-    let file = OpenFile(owning: descriptor)
     try links?.check(file, path: display(path))
     return file
   }
@@ -200,10 +199,7 @@ package final class RootedDirectory {
     chain.removeSubrange(shared...)
     var current = chain.last?.directory ?? root
     for component in components[shared...] {
-      let descriptor = withCString(component) {
-        openat(current.descriptor, $0, O_RDONLY | O_DIRECTORY | noFollow | O_CLOEXEC)
-      }
-      guard descriptor >= 0 else {
+      guard let next = current.openEntry(component, O_RDONLY | O_DIRECTORY | noFollow) else {
         if errno == ENOTDIR || errno == ELOOP {
           var error = FileError(
             .refused, path: display(fullPath), "refused: \(printable(component)) on its way is no directory")
@@ -213,7 +209,7 @@ package final class RootedDirectory {
         if errno == ENOENT { throw FileError(.changed, path: display(fullPath), "its directory is gone") }
         throw .system("open \(printable(component)) on the way", path: display(fullPath))
       }
-      current = OpenFile(owning: descriptor)
+      current = next
       // Beyond the limit a directory is open only until its child is.
       if chain.count < Self.maximumOpen { chain.append((component, current)) }
     }

@@ -44,9 +44,9 @@ package struct TreeLocation: Sendable {
     }
     var status = stat()
     var target = given
-    if lstat(PathText.cString(given), &status) == 0, status.st_mode & S_IFMT != S_IFREG {
+    if lstat(PathText.cString(given), &status) == 0, !status.isFile {
       guard let resolved = PathText.resolved(given), stat(PathText.cString(resolved), &status) == 0,
-        status.st_mode & S_IFMT == S_IFREG
+        status.isFile
       else { throw Self.notRegular(given) }
       target = resolved
     }
@@ -97,9 +97,7 @@ package struct TreeLocation: Sendable {
   /// Whether `path` no longer leads to the pinned directory.
   package var isSuperseded: Bool {
     guard let pinned = try? pin?.status(path: path) else { return false }
-    var now = stat()
-    return stat(PathText.cString(path), &now) != 0 || now.st_dev != pinned.st_dev
-      || now.st_ino != pinned.st_ino
+    return PathText.status(path).map { FileStamp($0).identity } != FileStamp(pinned).identity
   }
 
   private static func notRegular(_ path: String) -> FileError {

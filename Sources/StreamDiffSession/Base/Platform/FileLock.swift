@@ -8,8 +8,7 @@ package struct FileLock {
 
   /// A process that has locked a file or directory; `nil` if there is none, or it is in another PID namespace. Blocks.
   package static func holder(of path: String) -> pid_t? {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, let lock = all()[status.st_ino],
+    guard let status = PathText.status(path), let lock = all()[status.st_ino],
       lock.mayBe(on: status.st_dev), let process = lock.process, process > 0
     else { return nil }
     return process

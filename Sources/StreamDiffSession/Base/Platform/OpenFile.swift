@@ -173,3 +173,38 @@ extension OpenFile {
     }
   }
 }
+
+/// System calls that take a name. After a failure, `errno` has the reason. A file that they create is private.
+extension OpenFile {
+  package static func opening(_ path: String, _ flags: Int32) -> OpenFile? {
+    let descriptor = open(PathText.cString(path), flags | O_CLOEXEC, 0o600)
+    return descriptor < 0 ? nil : OpenFile(owning: descriptor)
+  }
+
+  /// Opens an entry of this directory.
+  package func openEntry(_ name: ArraySlice<UInt8>, _ flags: Int32) -> OpenFile? {
+    let entry = withCString(name) { openat(descriptor, $0, flags | O_CLOEXEC, 0o600) }
+    return entry < 0 ? nil : OpenFile(owning: entry)
+  }
+
+  /// The status of an entry of this directory. It does not follow a link.
+  package func status(ofEntry name: ArraySlice<UInt8>) -> stat? {
+    var status = stat()
+    return withCString(name) { fstatat(descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) } == 0 ? status : nil
+  }
+
+  /// Removes a file or link from this directory, and ignores a failure.
+  package func removeEntry(_ name: [UInt8]) { _ = withCString(name) { unlinkat(descriptor, $0, 0) } }
+
+  /// `nil` unless this is a regular file of the present user. Anybody may have left another file under a known name.
+  package var ownStatus: stat? {
+    guard let status = try? status(path: ""), status.isFile, status.st_uid == geteuid() else { return nil }
+    return status
+  }
+}
+
+extension stat {
+  /// Whether it is a regular file.
+  package var isFile: Bool { st_mode & S_IFMT == S_IFREG }
+  package var isDirectory: Bool { st_mode & S_IFMT == S_IFDIR }
+}

@@ -1,4 +1,4 @@
-import Glibc
+package import Glibc
 import StreamDiffCore
 
 /// Carries a path that is not UTF-8 in a `String`: each invalid byte becomes one of the private-use scalars U+10FE80 to
@@ -68,11 +68,14 @@ public enum PathText {
 
   package static func exists(_ path: String) -> Bool { access(cString(path), F_OK) == 0 }
 
-  /// Whether the path leads to a regular file.
-  package static func isFile(_ path: String) -> Bool {
+  /// The status of what the path leads to. If it is `nil`, `errno` has the reason.
+  package static func status(_ path: String) -> stat? {
     var status = stat()
-    return stat(cString(path), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
+    return stat(cString(path), &status) == 0 ? status : nil
   }
+
+  /// Whether the path leads to a regular file.
+  package static func isFile(_ path: String) -> Bool { status(path)?.isFile == true }
 
   /// Splits a path at its last slash.
   package static func split(_ path: String) -> (directory: String, name: [UInt8]) {

@@ -164,9 +164,10 @@ package final class PatchFiles: Sendable {
   }
 
   private static func open(_ name: String, flags: Int32) throws -> SpillFile {
-    let descriptor = Glibc.open(PathText.cString(name), flags | O_NOFOLLOW | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { throw FileError.system("open", path: name) }
-    return SpillFile(OpenFile(owning: descriptor), path: name)
+    guard let file = OpenFile.opening(name, flags | O_NOFOLLOW) else {
+      throw FileError.system("open", path: name)
+    }
+    return SpillFile(file, path: name)
   }
 
   fileprivate final class File: RootPatchFile {

@@ -45,8 +45,7 @@ package struct ExportReader: Sendable {
 
   /// Whether a file looks like an export, even a damaged one.
   package static func recognizes(_ path: String) -> Bool {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return false }
+    guard let status = PathText.status(path), status.isFile else { return false }
     // An empty file is valid NDJSON, so only its name shows that a backup was lost.
     guard status.st_size > 0 else { return path.hasSuffix(".sdx") }
     guard let file = try? MappedFile(path) else { return false }
@@ -60,8 +59,7 @@ package struct ExportReader: Sendable {
 
   /// Refuses to let an export overwrite a file with other content.
   package static func checkReplaceable(_ path: String) throws(FileError) {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG, status.st_size > 0,
+    guard let status = PathText.status(path), status.isFile, status.st_size > 0,
       !recognizes(path)
     else { return }
     throw FileError(.refused, path: path, "exists and is not an export: remove it or choose another name")
@@ -72,8 +70,7 @@ package struct ExportReader: Sendable {
   /// Standard input is first copied to a temporary file, because the index comes last. Its header is checked on arrival.
   package init(argument: String) throws {
     guard argument == StandardStream.name else {
-      var status = stat()
-      if stat(PathText.cString(argument), &status) == 0, status.st_mode & S_IFMT != S_IFREG {
+      if let status = PathText.status(argument), !status.isFile {
         throw FileError(.io, path: argument, "is not a regular file: name an export, or - for standard input")
       }
       try self.init(path: argument)

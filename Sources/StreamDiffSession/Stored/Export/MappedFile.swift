@@ -35,7 +35,7 @@ package final class MappedFile: ExportBytes, @unchecked Sendable {  // the mappi
   package init(_ file: OpenFile, path: String) throws {
     defer { withExtendedLifetime(file) {} }
     let status = try file.status(path: path)
-    guard status.st_mode & S_IFMT == S_IFREG else {
+    guard status.isFile else {
       throw FileError(.io, path: path, "is not a regular file")
     }
     guard let start = mmap(nil, max(1, Int(status.st_size)), PROT_READ, MAP_SHARED, file.descriptor, 0),

@@ -245,7 +245,7 @@ package struct DirectoryWalk {
     guard options.exclusions.hasExceptions, !options.exclusions.contains(path + [UInt8(ascii: "/")]) else {
       return false
     }
-    return (try? tree.status(of: path)).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
+    return (try? tree.status(of: path)).map { $0.isDirectory } ?? false
   }
 
   private mutating func leaveOut(_ path: [UInt8], because error: FileError) throws(FileError) {
@@ -258,7 +258,7 @@ package struct DirectoryWalk {
     -> FoundEntry?
   {
     if let screen = options.cache.screen {
-      let isDirectory = status.st_mode & S_IFMT == S_IFDIR
+      let isDirectory = status.isDirectory
       guard screen(isDirectory ? name + [UInt8(ascii: "/")] : name, status) else { return nil }
     }
     var path = name

@@ -46,7 +46,7 @@ package struct FileReader: ~Copyable {
     case .file:
       let file = try tree.file(path)
       let status = try file.status(path: tree.display(path))
-      guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
+      guard status.isFile else { throw tree.changed(path) }
       let bytes = UInt64(status.st_size)
       guard bytes <= PieceList.largestFileBytes else {
         throw FileError(.tooLarge, path: tree.display(path), PieceList.excess(ofFileWith: bytes))

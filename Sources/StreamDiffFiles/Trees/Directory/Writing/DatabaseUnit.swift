@@ -43,7 +43,7 @@ struct DatabaseUnit {
     let name = tree.singleFile?.localName ?? path
     sideFiles = SQLiteUnit.members(of: name).dropFirst() + [SQLiteUnit.index(of: name)]
     let status = try? tree.status(of: path)
-    exists = status.map { $0.st_mode & S_IFMT == S_IFREG } ?? false
+    exists = status.map { $0.isFile } ?? false
     // An encrypted database has no header, so only its side files reveal it.
     guard
       isDatabase || path != member && (willExist(path) || Self.isDatabase(path, in: tree))
@@ -65,7 +65,7 @@ struct DatabaseUnit {
 
   /// Whether SQLite would apply this log. A file that cannot be read counts, unless it is too short for a log.
   static func holdsData(_ log: [UInt8], in tree: RootedDirectory) -> Bool {
-    guard let status = try? tree.status(of: log), status.st_mode & S_IFMT == S_IFREG,
+    guard let status = try? tree.status(of: log), status.isFile,
       status.st_size > SQLiteLog.headerBytes
     else { return false }
     guard let header = try? tree.file(log).bytes(at: 0, count: SQLiteLog.headerBytes) else { return true }

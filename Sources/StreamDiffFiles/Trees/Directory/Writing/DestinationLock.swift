@@ -57,7 +57,7 @@ package final class DestinationLock: Sendable {
   package func release() {
     if let lockFile {
       if let temporaryName, Self.has(lockFile, name: temporaryName, in: root) {
-        _ = withCString(temporaryName) { unlinkat(root.descriptor, $0, 0) }
+        root.removeEntry(temporaryName)
       }
       flock(lockFile.descriptor, LOCK_UN)
     }
@@ -68,11 +68,9 @@ package final class DestinationLock: Sendable {
     -> OpenFile
   {
     while true {
-      let descriptor = withCString(name) {
-        openat(root.descriptor, $0, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
+      guard let file = root.openEntry(name[...], O_RDWR | O_CREAT | O_NOFOLLOW) else {
+        throw .system("create", path: path)
       }
-      guard descriptor >= 0 else { throw .system("create", path: path) }
-      let file = OpenFile(owning: descriptor)
       try lock(file, LOCK_EX, path: path)
       // The previous holder may have removed the file after we opened it.
       if has(file, name: name, in: root) { return file }
@@ -81,10 +79,7 @@ package final class DestinationLock: Sendable {
 
   /// The number of links does not tell, because NFS renames an open file instead of removing it.
   private static func has(_ file: OpenFile, name: [UInt8], in root: OpenFile) -> Bool {
-    var named = stat()
-    guard withCString(name, { fstatat(root.descriptor, $0, &named, AT_SYMLINK_NOFOLLOW) }) == 0 else {
-      return false
-    }
+    guard let named = root.status(ofEntry: name[...]) else { return false }
     return (try? file.status(path: ""))?.st_ino == named.st_ino
   }
 

@@ -59,7 +59,7 @@ struct EditGuard {
       return (try? FileReader(tree).target(of: entry.path)) == target
     }
     let now = FileStamp(status)
-    guard let file = entry.file, status.st_mode & S_IFMT == S_IFREG, now.size == file.size else {
+    guard let file = entry.file, status.isFile, now.size == file.size else {
       return false
     }
     if let stamp = entry.stamp ?? scanned.entry(entry.path)?.stamp, stamp.hasSameData(as: now) {

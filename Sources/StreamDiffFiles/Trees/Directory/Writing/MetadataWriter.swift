@@ -120,7 +120,7 @@ final class MetadataWriter {
 
   /// - Returns: `nil` if there is no regular file at `path`.
   private func permissions(of path: [UInt8]) throws(FileError) -> Permissions? {
-    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return nil }
+    guard let status = try? tree.status(of: path), status.isFile else { return nil }
     let file = if let readable = try? tree.file(path) { readable } else { try tree.handle(path) }
     return try Permissions(of: file, path: tree.display(path))
   }
@@ -148,11 +148,9 @@ final class MetadataWriter {
   private func permissionsOfNewFile(beside path: [UInt8]) throws(FileError) -> Permissions {
     let directory = BytePath(path).parent
     if let lastProbe, lastProbe.directory == directory { return lastProbe.permissions }
-    let probe = try partialFiles.make(beside: path) {
-      openat($0, $1, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    }
+    let probe = try partialFiles.makeFile(beside: path)
     defer { partialFiles.remove(probe.number, of: path) }
-    let permissions = try Permissions(of: OpenFile(owning: probe.result), path: tree.display(path))
+    let permissions = try Permissions(of: probe.file, path: tree.display(path))
     lastProbe = (directory, permissions)
     return permissions
   }
@@ -172,11 +170,9 @@ final class MetadataWriter {
   /// Tries a new file, once for each file system. On FAT, for example, a rewrite would not change the mode either.
   private func storesModes(beside path: [UInt8], on device: dev_t) throws(FileError) -> Bool {
     if let known = storesModes[device] { return known }
-    let probe = try partialFiles.make(beside: path) {
-      openat($0, $1, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    }
+    let probe = try partialFiles.makeFile(beside: path)
     defer { partialFiles.remove(probe.number, of: path) }
-    let file = OpenFile(owning: probe.result)
+    let file = probe.file
     _ = try file.setMode(0o601, path: tree.display(path))
     let isStored = try file.status(path: tree.display(path)).st_mode & 0o777 == 0o601
     storesModes[device] = isStored

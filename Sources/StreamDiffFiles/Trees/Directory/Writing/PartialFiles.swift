@@ -127,9 +127,7 @@ final class PartialFiles {
   /// - Returns: `nil` if it cannot be opened. `errno` has the reason.
   func reopen(_ temporaryPath: [UInt8]) throws(FileError) -> OpenFile? {
     let (parent, name) = try disk.tree.parent(of: temporaryPath)
-    let descriptor = withCString(name) { openat(parent.descriptor, $0, O_RDWR | O_NOFOLLOW | O_CLOEXEC) }
-    guard descriptor >= 0 else { return nil }
-    let opened = OpenFile(owning: descriptor)
+    guard let opened = parent.openEntry(name, O_RDWR | O_NOFOLLOW) else { return nil }
     try disk.noteChange(of: temporaryPath)
     return opened
   }
@@ -165,7 +163,7 @@ final class PartialFiles {
   /// Removes the file with this number from the directory of `path`.
   func remove(_ temporary: UInt64, of path: [UInt8]) {
     guard let (parent, _) = try? disk.tree.parent(of: path) else { return }
-    _ = withCString(TemporaryName.make(temporary)) { unlinkat(parent.descriptor, $0, 0) }
+    parent.removeEntry(TemporaryName.make(temporary))
   }
 
   func remove(_ files: [PartialFile]) {
@@ -273,23 +271,20 @@ final class PullJournal {
   func remove() {
     (file, length) = (nil, 0)
     for name in names {
-      _ = withCString(name) { unlinkat(tree.root.descriptor, $0, 0) }
+      tree.root.removeEntry(name)
     }
   }
 
   private func create(_ number: UInt64) throws(FileError) -> OpenFile {
     length = 0
     let name = TemporaryName.make(number)
-    let descriptor = withCString(name) {
-      openat(tree.root.descriptor, $0, O_RDWR | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0o600)
-    }
-    guard descriptor >= 0 else {
+    guard let file = tree.root.openEntry(name[...], O_RDWR | O_CREAT | O_TRUNC | O_NOFOLLOW) else {
       // It does not concern the file of the entry: `concernsOneEntry` must be false.
       var error = FileError.system("create", path: tree.display(name))
       error.errorNumber = 0
       throw error
     }
-    return OpenFile(owning: descriptor)
+    return file
   }
 
   private func write(_ entry: Entry) throws(FileError) {

@@ -47,16 +47,14 @@ extension PiecePlacer {
       }
     }
 
-    func remove() { _ = withCString(name) { unlinkat(directory.descriptor, $0, 0) } }
+    func remove() { directory.removeEntry(name) }
 
     private func shown(in tree: String) -> String { "\(tree)/\(printable(path))" }
 
     private func open(in tree: String) throws(FileError) -> OpenFile? {
       let name = name
       guard case .placed(let origin, let oldName, _) = source else {
-        let flags = O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC
-        let descriptor = withCString(name) { openat(directory.descriptor, $0, flags, 0o600) }
-        return descriptor < 0 ? nil : OpenFile(owning: descriptor)
+        return directory.openEntry(name[...], O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW)
       }
       defer { extendLifetime(origin) }
       let noReplace: UInt32 = 1
@@ -64,11 +62,10 @@ extension PiecePlacer {
         withCString(name) { renameat2(origin.descriptor, old, directory.descriptor, $0, noReplace) }
       }
       guard moved == 0 else { return nil }
-      let descriptor = withCString(name) {
-        openat(directory.descriptor, $0, O_RDONLY | O_NOFOLLOW | O_CLOEXEC)
+      guard let file = directory.openEntry(name[...], O_RDONLY | O_NOFOLLOW) else {
+        throw .system("open", path: shown(in: tree))
       }
-      guard descriptor >= 0 else { throw .system("open", path: shown(in: tree)) }
-      return OpenFile(owning: descriptor)
+      return file
     }
 
     private func fill(_ file: OpenFile, in tree: String) throws(FileError) -> FileContent {

@@ -61,17 +61,14 @@ package final class PlacedFiles {
 
   /// The mark needs no sync, and the pull continues without it: if it is missing, the next pull only costs more.
   func setMark() {
-    let descriptor = withCString(Self.markName) {
-      openat(disk.tree.root.descriptor, $0, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
+    if disk.tree.root.openEntry(Self.markName[...], O_WRONLY | O_CREAT | O_NOFOLLOW) != nil {
+      isMarked = true
     }
-    guard descriptor >= 0 else { return }
-    close(descriptor)
-    isMarked = true
   }
 
   func removeMark() {
     guard exchange(&isMarked, with: false) else { return }
-    _ = withCString(Self.markName) { unlinkat(disk.tree.root.descriptor, $0, 0) }
+    disk.tree.root.removeEntry(Self.markName)
   }
 
   /// Creates the file in the innermost directory of `path` that exists, so that it inherits the same group and ACL.

@@ -70,7 +70,7 @@ struct PullRecordStore: Sendable {
 
   /// - Returns: `nil` if the destination is missing or empty, and so has nothing to lose.
   func origin(of path: String) -> String? {
-    let names = try? RootedDirectory(opening: TreeLocation(directory: path)).names(in: [])
+    let names = try? RootedDirectory(directory: path).names(in: [])
     guard names?.isEmpty != true, let directory, let (resolved, name) = Self.place(of: path) else {
       return nil
     }
@@ -137,13 +137,8 @@ struct PullRecordStore: Sendable {
 
   /// Another user's file could make the pull delete anything.
   private static func open(_ path: String, _ access: Int32) -> OpenFile? {
-    let descriptor = Glibc.open(PathText.cString(path), access | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid()
-    else { return nil }
-    return file
+    let file = OpenFile.opening(path, access | O_NOFOLLOW | O_NONBLOCK)
+    return file?.ownStatus == nil ? nil : file
   }
 
   /// - Returns: `nil` if the path leads nowhere.
@@ -170,7 +165,7 @@ struct PullRecordStore: Sendable {
   }
 
   private static func names(in directory: String) -> [Digest] {
-    let names = (try? RootedDirectory(opening: TreeLocation(directory: directory)).names(in: [])) ?? []
+    let names = (try? RootedDirectory(directory: directory).names(in: [])) ?? []
     return names.compactMap { name in
       guard name.dropFirst(2 * Digest.byteCount).elementsEqual(suffix.utf8) else { return nil }
       return Digest(hex: String(decoding: name.prefix(2 * Digest.byteCount), as: UTF8.self))

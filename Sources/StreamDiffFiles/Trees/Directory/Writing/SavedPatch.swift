@@ -23,11 +23,8 @@ package struct SavedPatch: Sendable {
 
   /// The file that an earlier pull of this user has left, and how far it reaches.
   func reopen() -> (file: SpillFile, position: PatchPosition)? {
-    let descriptor = open(PathText.cString(path), O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid(), status.st_nlink == 1,
+    guard let file = OpenFile.opening(path, O_RDWR | O_NOFOLLOW | O_NONBLOCK), let status = file.ownStatus,
+      status.st_nlink == 1,
       let bytes = try? file.bytes(at: 0, count: Digest.byteCount), bytes.count == Digest.byteCount
     else { return nil }
     let position = PatchPosition(
@@ -40,11 +37,9 @@ package struct SavedPatch: Sendable {
   func create(for patches: Digest, of byteCount: UInt64) -> SpillFile? {
     remove()
     guard byteCount >= Self.leastBytes, byteCount <= fileSizeLimit / 2,
-      byteCount <= SpoolSpace(home: directory).freeBytes / 4
+      byteCount <= SpoolSpace(home: directory).freeBytes / 4,
+      let file = OpenFile.opening(path, O_RDWR | O_CREAT | O_EXCL)
     else { return nil }
-    let descriptor = open(PathText.cString(path), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
     guard (try? file.write(patches.bytes, at: 0, path: path)) != nil else {
       remove()
       return nil

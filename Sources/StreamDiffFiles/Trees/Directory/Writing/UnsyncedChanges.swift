@@ -86,18 +86,14 @@ package struct UnsyncedChanges: Sendable {
     if isOnlyData, entry.name == nil { return true }
     var file = entry.directory
     if let name = entry.name {
-      var status = stat()
-      guard withCString(name, { fstatat(file.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0 else {
+      guard let status = file.status(ofEntry: name[...]) else {
         // A temporary file that is no longer needed has been removed.
         return errno == ENOENT
       }
-      if isOnlyData, status.st_mode & S_IFMT != S_IFREG { return true }
+      if isOnlyData, !status.isFile { return true }
       guard [S_IFREG, S_IFDIR].contains(status.st_mode & S_IFMT) else { return false }
-      let descriptor = withCString(name) {
-        openat(file.descriptor, $0, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-      }
-      guard descriptor >= 0 else { return false }
-      file = OpenFile(owning: descriptor)
+      guard let opened = file.openEntry(name[...], O_RDONLY | O_NOFOLLOW | O_NONBLOCK) else { return false }
+      file = opened
     }
     let error = withExtendedLifetime(file) { fsync(file.descriptor) == 0 ? 0 : errno }
     guard error != 0, !Self.unreachable.contains(error) else { return error == 0 }

@@ -20,20 +20,13 @@ package struct UnsyncedMark: Sendable {
   init(of tree: RootedDirectory) { self.init(in: tree.root, base: tree.singleFile?.temporaryBase ?? 0) }
 
   /// Ignores a failure, because a pull must still be able to delete files or go back on a full disk.
-  package func set() {
-    let descriptor = withCString(path) {
-      openat(directory.descriptor, $0, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    }
-    if descriptor >= 0 { close(descriptor) }
-  }
+  package func set() { _ = directory.openEntry(path[...], O_WRONLY | O_CREAT | O_EXCL) }
 
-  package func remove() { _ = withCString(path) { unlinkat(directory.descriptor, $0, 0) } }
+  package func remove() { directory.removeEntry(path) }
 
   /// If an earlier pull has left the mark, calls `sync` and then removes the mark.
   package func recover(by sync: () throws(FileError) -> Void) throws(FileError) {
-    var status = stat()
-    let result = withCString(path) { fstatat(directory.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }
-    guard result == 0 else { return }
+    guard directory.status(ofEntry: path[...]) != nil else { return }
     try sync()
     remove()
   }

@@ -145,7 +145,7 @@ final class WritableTree {
         return call(name)
       }
       let result = call(name)
-      if result == 0, before.st_mode & S_IFMT == S_IFREG { didChangeNames(before) }
+      if result == 0, before.isFile { didChangeNames(before) }
       return result
     }
   }
@@ -156,10 +156,7 @@ final class WritableTree {
   private func sameName(
     as name: ArraySlice<UInt8>, in parent: OpenFile, of path: [UInt8]
   ) throws(FileError) -> [UInt8]? {
-    var status = stat()
-    guard withCString(name, { fstatat(parent.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0 else {
-      return nil
-    }
+    guard parent.status(ofEntry: name) != nil else { return nil }
     let names = try RootedDirectory.names(in: parent, path: tree.display(path))
     if names.contains(where: { $0.elementsEqual(name) }) { return nil }
     let folded = String(decoding: name, as: UTF8.self).lowercased()
@@ -191,7 +188,7 @@ final class WritableTree {
         obstacle = .sameName(other)
         return
       }
-      if try tree.status(of: path).st_mode & S_IFMT == S_IFDIR { return }
+      if try tree.status(of: path).isDirectory { return }
       try edits?.check(Array(path.dropLast()), holds: old)
       guard changingNames(of: name, in: parent, { unlinkat(parent.descriptor, $0, 0) }) == 0, make() else {
         throw .system("replace by a directory", path: tree.display(path))
@@ -310,18 +307,15 @@ final class WritableTree {
     setMark()
     let (parent, name) = try parent(of: path)
     written.note(name, in: parent)
-    func open() -> Int32 {
-      withCString(name) { openat(parent.descriptor, $0, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC) }
-    }
-    var descriptor = open()
+    let flags = O_RDONLY | O_DIRECTORY | O_NOFOLLOW
+    var directory = parent.openEntry(name, flags)
     // A directory that its owner may not read: he may change that.
-    if descriptor < 0, errno == EACCES,
+    if directory == nil, errno == EACCES,
       withCString(name, { fchmodat(parent.descriptor, $0, 0o700, AT_SYMLINK_NOFOLLOW) }) == 0
     {
-      descriptor = open()
+      directory = parent.openEntry(name, flags)
     }
-    guard descriptor >= 0 else { throw .system("open", path: tree.display(path)) }
-    let directory = OpenFile(owning: descriptor)
+    guard let directory else { throw .system("open", path: tree.display(path)) }
     return try directory.setMode(mode, path: tree.display(path))
   }
 }
