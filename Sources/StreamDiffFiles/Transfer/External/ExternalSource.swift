@@ -140,13 +140,10 @@ package final class EntryCollector: Sendable {
       state.deadlines[operation.key] = operation.deadline
     }
     state.sequence += 1
-    state.sorter.add(sequence: state.sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-      arena += operation.key
-      guard case .put(let value) = operation.change else { return (operation.key.count, nil) }
-      arena += value
-      meter.advance(UInt64(operation.key.count + value.count))
-      return (operation.key.count, value.count)
+    guard case .put(let value) = operation.change else {
+      return try state.sorter.add(operation.key, nil, sequence: state.sequence)
     }
-    if state.sorter.isFull { try state.sorter.spill() }
+    meter.advance(UInt64(operation.key.count + value.count))
+    try state.sorter.add(operation.key, value, sequence: state.sequence)
   }
 }

@@ -187,12 +187,7 @@ struct ChangeLayerWriter {
   private mutating func add(_ key: [UInt8], _ value: [UInt8]) throws {
     try reserve(Self.indexCopies * (RunEntry.headBytes + key.count + value.count))
     sequence += 1
-    sorter.add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-      arena += key
-      arena += value
-      return (key.count, value.count)
-    }
-    if sorter.isFull { try sorter.spill() }
+    try sorter.add(key, value, sequence: sequence)
   }
 
   private mutating func spill(_ value: [UInt8], isHashedPiece: Bool) throws -> ChangeLayer.Location {

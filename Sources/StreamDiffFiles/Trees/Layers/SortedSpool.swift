@@ -15,12 +15,7 @@ package struct SortedSpool: Sendable {
   /// - Parameter key: not empty.
   package mutating func add(_ key: [UInt8], _ record: [UInt8]) throws(FileError) {
     sequence += 1
-    sorter.add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-      arena += key
-      arena += record
-      return (key.count, record.count)
-    }
-    if sorter.isFull { try sorter.spill() }
+    try sorter.add(key, record, sequence: sequence)
   }
 
   /// Visits the latest record of each key, in key order.
@@ -37,5 +32,20 @@ package struct SortedSpool: Sendable {
     } catch {
       throw failure ?? error
     }
+  }
+}
+
+extension RunSorter {
+  /// Adds an entry, and writes a run if the memory is full.
+  /// - Parameter value: `nil` for a deletion.
+  mutating func add<Bytes: Collection<UInt8>>(_ key: Bytes, _ value: Bytes?, sequence: UInt64)
+    throws(FileError)
+  {
+    add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
+      arena.append(contentsOf: key)
+      if let value { arena.append(contentsOf: value) }
+      return (key.count, value?.count)
+    }
+    if isFull { try spill() }
   }
 }

@@ -164,12 +164,7 @@ public final class NDJSONSink: SyncSink {
     // A merge needs sequence numbers to prefer the source's entries.
     var sorter = RunSorter(bounds)
     try state.reported.visitAll { entry throws(FileError) in
-      sorter.add(sequence: 1) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-        arena.append(contentsOf: entry.key)
-        if let value = entry.value { arena.append(contentsOf: value) }
-        return (entry.key.count, entry.value?.count)
-      }
-      if sorter.isFull { try sorter.spill() }
+      try sorter.add(entry.key, entry.value, sequence: 1)
     }
     try sorter.spill()
     state.complete = try SortedEntries(merging: [original.asRun] + sorter.runs, in: bounds.directory)
@@ -217,13 +212,8 @@ public final class NDJSONSink: SyncSink {
     for operation in operations {
       defer { sequence += 1 }
       if putsOnly, operation.kind == .delete { continue }
-      sorter.add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-        arena.append(contentsOf: operations.bytes[operation.key])
-        guard operation.kind == .put else { return (operation.key.count, nil) }
-        arena.append(contentsOf: operations.bytes[operation.value])
-        return (operation.key.count, operation.value.count)
-      }
-      if sorter.isFull { try sorter.spill() }
+      let value = operation.kind == .put ? operations.bytes[operation.value] : nil
+      try sorter.add(operations.bytes[operation.key], value, sequence: sequence)
     }
     held = sorter
   }

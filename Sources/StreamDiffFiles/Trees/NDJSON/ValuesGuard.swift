@@ -94,11 +94,7 @@ struct ValuesGuard: Sendable {
     try fetched.visitAll { entry throws(FileError) in
       guard let value = entry.value else { return }
       let key = ValuesFormat.StandIn.keyless.key(of: LineFormat.withoutCarriageReturn(value))
-      removals.add(sequence: 1) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
-        arena += key
-        return (key.count, nil)
-      }
-      if removals.isFull { try removals.spill() }
+      try removals.add(key, nil, sequence: 1)
     }
     try removals.spill()
     let lost = try SortedEntries(merging: [old.entries.asRun] + removals.runs, in: fetched.directory)
