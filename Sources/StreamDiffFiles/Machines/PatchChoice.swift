@@ -150,7 +150,7 @@ package enum PatchChoice: Equatable, Sendable {
       situation.way(from: root).flatMap { $0.steps == 1 ? (root: root, way: $0) : nil }
     }
     let samples = others.map { sample(of: $0.way) }
-    let asked = Set(samples.joined()).sorted { KeyOrder.precedes($0.path, $1.path) }
+    let asked = Set(samples.joined()).inKeyOrder(by: \.path)
     guard let held = asked.isEmpty ? [] : situation.heldSamples else {
       return .ask(Question(files: asked, root: nil))
     }

@@ -115,7 +115,7 @@ package final class PlanSummary: Differences {
   /// The changed files and links, or lines, in key order.
   var changes: [PullResult.Change] {
     state.withLock { $0.changes }.map { PullResult.Change(path: $0.key, isDeletion: $0.value) }
-      .sorted { KeyOrder.precedes($0.path, $1.path) }
+      .inKeyOrder(by: \.path)
   }
 
   func compares(at index: LogIndex) { state.withLock { $0.comparedAt.append(index) } }

@@ -151,14 +151,14 @@ private struct FoundDifferences: Differences {
 
   /// Differences of deadlines are found after all others.
   var listed: [Difference] {
-    local.carriesDeadlines ? first.sorted { KeyOrder.precedes($0.key, $1.key) } : first
+    local.carriesDeadlines ? first.inKeyOrder(by: \.key) : first
   }
 
   mutating func reportDeferred(except equal: Set<[UInt8]>) {
     let found = deferred.filter { !equal.contains($0) }.map { Difference(key: $0, kind: .differs) }
     if !equal.isEmpty { hasUncoveredKeys = true }
     count += found.count
-    let all = (first + found).sorted { KeyOrder.precedes($0.key, $1.key) }
+    let all = (first + found).inKeyOrder(by: \.key)
     if !found.isEmpty { first = Array(all.prefix(VerifyResult.maximumListed)) }
     onFound(found)
   }

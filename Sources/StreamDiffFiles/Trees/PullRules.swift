@@ -138,7 +138,7 @@ public struct PullSummary: Sendable {
     (self.bytes, self.root) = (bytes, root)
     (self.skipped, skippedCount) = (skipped.listed, skipped.count)
     self.withoutMode = withoutMode
-    self.setIDFiles = setIDFiles.sorted { KeyOrder.precedes($0, $1) }.map { printable($0) }
+    self.setIDFiles = setIDFiles.inKeyOrder().map { printable($0) }
   }
 }
 

@@ -59,5 +59,5 @@ extension Exclusions {
     return nil
   }
 
-  private var ancestors: [[UInt8]] { (selection?.ancestors ?? []).sorted { KeyOrder.precedes($0, $1) } }
+  private var ancestors: [[UInt8]] { (selection?.ancestors ?? []).inKeyOrder() }
 }

@@ -23,7 +23,7 @@ extension PullPatches.Decoded {
       return self
     }
     var renames = deletions
-    try await client.forEachRecord(of: omitted.sorted { KeyOrder.precedes($0, $1) }, in: keyspace) {
+    try await client.forEachRecord(of: omitted.inKeyOrder(), in: keyspace) {
       renames.add(omitted: $1)
     }
     guard !renames.needed.isEmpty else { return self }

@@ -229,7 +229,7 @@ struct PullPlan: Differences {
     let heading =
       "nothing was changed, because these files differ from the keyspace's, and no record says that a pull wrote them. "
       + "--replace overwrites them, --exclude keeps them, and --delete also removes all files that the keyspace lacks:"
-    let lines = PathListing.lines(for: paths.sorted { KeyOrder.precedes($0, $1) })
+    let lines = PathListing.lines(for: paths.inKeyOrder())
     return ClientFailure(.refused, ([heading] + lines).joined(separator: "\n  "))
   }
 

@@ -77,7 +77,7 @@ extension DirectorySource {
       else { continue }
       paths.insert(entry.path)
     }
-    return paths.filter { content.entry($0)?.kind != .link }.sorted { KeyOrder.precedes($0, $1) }
+    return paths.filter { content.entry($0)?.kind != .link }.inKeyOrder()
   }
 
   /// Blocks.

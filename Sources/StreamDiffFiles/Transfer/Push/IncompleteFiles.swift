@@ -65,7 +65,7 @@ struct IncompleteFiles: Sendable {
     let files =
       unfinished.filter { $0.doubt == nil } + unfinished.filter { $0.doubt != nil }.prefix(Self.examinedFiles)
     guard !files.isEmpty || !databases.held.isEmpty else { return ([], false) }
-    let paths = files.map(\.path).sorted { KeyOrder.precedes($0, $1) }
+    let paths = files.map(\.path).inKeyOrder()
     let server = (client as? StreamDiffClient)?.newest
     var copies: [[UInt8]: DirectoryRecord] = [:]
     var sizes: [[UInt8]: UInt64] = [:]
@@ -98,7 +98,7 @@ struct IncompleteFiles: Sendable {
         }
       held.append(HeldFile(path: file.path, cause: cause))
     }
-    return (held.sorted { KeyOrder.precedes($0.path, $1.path) }, isVersioned)
+    return (held.inKeyOrder(by: \.path), isVersioned)
   }
 
   static func refusal(of files: [HeldFile]) -> ClientFailure {

@@ -135,7 +135,7 @@ private struct VersionChange {
   {
     let before = try await contentKeys(of: old, at: change.key, in: from)
     let after = try await contentKeys(of: new, at: change.key, in: to)
-    let keys = before.symmetricDifference(after).sorted { KeyOrder.precedes($0, $1) }
+    let keys = before.symmetricDifference(after).inKeyOrder()
     let record = PlannedOperation(change.kind, at: DirectoryKey.record(change.key))
     return [record] + keys.map { PlannedOperation(before.contains($0) ? .deleted : .added, at: $0) }
   }

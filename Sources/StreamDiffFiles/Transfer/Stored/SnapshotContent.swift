@@ -43,7 +43,7 @@ final class SnapshotContent: BackupContent {
       found[item.key] = leaf
     }
     guard found[[]] != nil else { throw reader.damage }
-    leaves = found.values.sorted { KeyOrder.precedes($0.lower, $1.lower) }
+    leaves = found.values.inKeyOrder(by: \.lower)
     tree = MerkleTree(leaves: leaves)
     countedEntries = kind == .directory ? answer.files : tree.count
     self.kind = kind
@@ -134,7 +134,7 @@ final class SnapshotContent: BackupContent {
       let entries = reader.entries(of: leaves[leaf(covering: key)].digest)
       values[key] = entries?.first { $0.record.key == key }?.value
     }
-    let missing: [[UInt8]] = Set(keys.filter { values[$0] == nil }).sorted { KeyOrder.precedes($0, $1) }
+    let missing: [[UInt8]] = Set(keys.filter { values[$0] == nil }).inKeyOrder()
     for (key, item) in zip(missing, try fetch(.values, missing.map { [$0] })) { values[key] = item.value }
     for (index, key) in keys.enumerated() {
       guard let value = values[key] else { throw reader.damage }

@@ -200,7 +200,7 @@ package struct KeptBase: Sendable {
     let tree = try RootedDirectory(opening: source.location)
     try pack(&wanted, of: tree, in: directory, meter, isCancelled)
     var missing: [[UInt8]] = []
-    for (name, entry) in wanted.sorted(by: { KeyOrder.precedes($0.value.path, $1.value.path) }) {
+    for (name, entry) in wanted.inKeyOrder(by: \.value.path) {
       guard let file = entry.file else { continue }
       do {
         try create(name, from: edits[name]?.name, in: directory) { target in

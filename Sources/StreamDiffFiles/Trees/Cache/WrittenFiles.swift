@@ -55,7 +55,7 @@ extension DirectoryContent {
       ? entries.filter(isWritten) : paths.compactMap { entry($0) }.filter(isWritten)
     guard !written.isEmpty, StampTrust.isReliable(directory.root) else { return [] }
     // In key order, in which parent directories stay open.
-    return written.sorted { KeyOrder.precedes($0.path, $1.path) }.compactMap { entry in
+    return written.inKeyOrder(by: \.path).compactMap { entry in
       guard let status = try? directory.status(of: entry.path) else { return nil }
       var entry = entry
       entry.stamp = FileStamp(status)

@@ -66,7 +66,7 @@ extension PagedArray {
 package struct ExcludedPaths: Sendable {
   private(set) var paths: PagedArray<[UInt8]>
 
-  package init(_ paths: [[UInt8]]) { self.paths = PagedArray(paths.sorted { KeyOrder.precedes($0, $1) }) }
+  package init(_ paths: [[UInt8]]) { self.paths = PagedArray(paths.inKeyOrder()) }
 
   func contains(_ path: [UInt8]) -> Bool {
     let next = paths.partitioningIndex { !KeyOrder.precedes($0, path) }
@@ -88,7 +88,7 @@ package struct ExcludedPaths: Sendable {
       for path in paths.elements(under: directory, path: \.self) { changes[path] = false }
     }
     for path in new { changes[path] = true }
-    let sorted = changes.sorted { KeyOrder.precedes($0.key, $1.key) }
+    let sorted = changes.inKeyOrder(by: \.key)
     paths = paths.merging(sorted.map { ($0.key, $0.value ? $0.key : nil) }) { KeyOrder.compare($0, $1) }
   }
 }

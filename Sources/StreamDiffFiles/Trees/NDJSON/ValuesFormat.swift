@@ -27,9 +27,7 @@ struct ValuesFormat: Equatable, Sendable {
     let votes = Dictionary(
       sample.flatMap { Self.fields(holding: $0.key, in: $0.value) }.map { ($0, 1) }, uniquingKeysWith: +)
     let most = votes.values.max() ?? 0
-    keyFields = votes.filter { $0.value == most && 2 * most > sample.count }.keys.sorted {
-      KeyOrder.precedes($0, $1)
-    }
+    keyFields = votes.filter { $0.value == most && 2 * most > sample.count }.keys.inKeyOrder()
   }
 
   /// Drops the fields that an entry disproves. An entry that fits none of them was written in another way.

@@ -35,7 +35,7 @@ struct KeptScan: Sendable {
     let part = try await FileThreads.run { [self, names] () throws(FileError) in
       try PartialWalk(names, of: scan.content, inodes, in: RootedDirectory(opening: location), options)
     }
-    let found = part.walk.found.sorted { KeyOrder.precedes($0.path, $1.path) }
+    let found = part.walk.found.inKeyOrder(by: \.path)
     if let didWalk = options.didWalk { try await FileThreads.run { try didWalk(found, location) } }
     var known = options.cache.readsEverything ? nil : CachedScan(part.old, distrusting: distrusted)
     known?.written.add(written)
@@ -61,7 +61,7 @@ struct KeptScan: Sendable {
     scan.content = scan.content.applying(changes)
     inodes.replace(part.old, with: entries)
     let walk = part.walk
-    scan.unread = (walk.unread + unread).sorted { KeyOrder.precedes($0.path, $1.path) }
+    scan.unread = (walk.unread + unread).inKeyOrder(by: \.path)
     scan.skipped = scan.skipped.filter { !part.covers($0) } + walk.skipped
     scan.unopened = scan.unopened.filter { !part.covers($0) } + walk.unopened
     scan.partialFiles = scan.partialFiles.filter { !part.covers($0) } + walk.partialFiles
@@ -96,7 +96,7 @@ private struct PartialWalk: Sendable {
       }
       starts[name] = isDeep || starts[name] == true
     }
-    for (name, isDeep) in starts.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
+    for (name, isDeep) in starts.inKeyOrder(by: \.key) {
       try visit(name, isDeep: isDeep, in: tree)
     }
     let stamps =
@@ -140,7 +140,7 @@ extension DirectoryScan {
   /// Treats paths and everything below them as unreadable, so that a push leaves them as they are in the keyspace.
   mutating func withhold(_ entries: [UnreadEntry]) {
     remove(entries.map(\.path))
-    unread = (unread + entries).sorted { KeyOrder.precedes($0.path, $1.path) }
+    unread = (unread + entries).inKeyOrder(by: \.path)
   }
 
   /// Forgets paths, and the content below them.

@@ -41,7 +41,7 @@ struct LinkStamps: Sendable {
   /// The links that a scan must follow again. Blocks.
   func changed(in tree: RootedDirectory) -> [[UInt8]] {
     // In key order, in which parent directories stay open.
-    targets.sorted { KeyOrder.precedes($0.key, $1.key) }.filter { path, target in
+    targets.inKeyOrder(by: \.key).filter { path, target in
       guard let status = try? tree.status(of: path) else { return target.stamp != nil }
       return FileStamp(status) != target.stamp || target.isRecent && StampTrust.hasSettled(status)
     }.map(\.key)

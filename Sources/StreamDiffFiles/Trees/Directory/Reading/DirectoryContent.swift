@@ -72,7 +72,7 @@ package struct DirectoryContent: SyncContent {
     var result = self
     // A few changes may be small edits of large files, even if these are all the entries.
     let isRebuilt = entries.isEmpty || changes.count > max(entries.count / 2, 16)
-    let sorted = changes.map { (key: $0.key, element: $0.value) }.sorted { KeyOrder.precedes($0.key, $1.key) }
+    let sorted = changes.map { (key: $0.key, element: $0.value) }.inKeyOrder(by: \.key)
     var replaced: [DirectoryEntry] = []
     for (path, new) in sorted {
       let old = entry(path)
@@ -103,7 +103,7 @@ package struct DirectoryContent: SyncContent {
     for file in partialFiles {
       file.forEachRecord(using: &hash) { unlisted[file.path, default: []].append($0) }
     }
-    for path in unlisted.keys.sorted(by: { KeyOrder.precedes($0, $1) }) {
+    for path in unlisted.keys.inKeyOrder() {
       var records = unlisted.removeValue(forKey: path) ?? []
       for record in records { _ = result.tree.touch(record.key) }
       entry(path)?.forEachRecord(using: &hash) { records.append($0) }

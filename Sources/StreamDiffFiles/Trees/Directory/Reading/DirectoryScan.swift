@@ -89,7 +89,7 @@ package struct DirectoryScan {
     let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier ?? known, meter) {
       if walk.unread.isEmpty { options.willRead?(GrowingSource(files: $0, location: location)) }
     }
-    let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
+    let unread = (walk.unread + files.unread).inKeyOrder(by: \.path)
     if let top = unread.first, top.path.isEmpty { throw top.error }
     let content = await FileThreads.run {
       let entries = options.isArchive ? files.entries.markingHardLinks() : files.entries

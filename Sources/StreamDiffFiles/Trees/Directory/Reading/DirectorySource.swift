@@ -211,7 +211,7 @@ public struct DirectorySource: SyncSource {
       names, distrusting: changes.paths.intersection(paths), expecting: WrittenFiles(), in: location, options,
       meter: ScanMeter())
     scan = kept.scan
-    scan.unread = (scan.unread + unread).sorted { KeyOrder.precedes($0.path, $1.path) }
+    scan.unread = (scan.unread + unread).inKeyOrder(by: \.path)
     return scan
   }
 

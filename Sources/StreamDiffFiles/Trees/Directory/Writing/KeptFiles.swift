@@ -138,7 +138,7 @@ struct KeptFiles: Sendable {
     }
     guard !isRecorded, !rules.keepsOthers else { return KeptSummary(count: files.count) }
     return KeptSummary(
-      count: files.count, unknown: files.filter(isForeign).sorted { KeyOrder.precedes($0, $1) })
+      count: files.count, unknown: files.filter(isForeign).inKeyOrder())
   }
 
   // MARK: Replacements

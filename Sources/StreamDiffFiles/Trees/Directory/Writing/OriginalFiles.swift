@@ -32,7 +32,7 @@ final class OriginalFiles {
   /// The content keys of the expected leavers, by their paths and by their first pieces or pages.
   private lazy var leavers: (byPath: [[UInt8]: Int], byBeginning: [Digest: Int]) = {
     var (byPath, byBeginning): ([[UInt8]: Int], [Digest: Int]) = ([:], [:])
-    let known = leaving?.sorted { KeyOrder.precedes($0, $1) }.compactMap { scanned.entry($0) }
+    let known = leaving?.inKeyOrder().compactMap { scanned.entry($0) }
     for entry in known.map(PagedArray.init) ?? scanned.entries {
       guard let key = entry.contentKey, let first = entry.file?.listing.beginning else { continue }
       (byPath[entry.path], byBeginning[first]) = (key, key)

@@ -65,7 +65,7 @@ struct RemovalGuard {
     plan.heldRecords = before.tree.count
     // The finder takes the operations that would make the keyspace equal to the scanned directory.
     var finder = RenameFinder(deletingSide: .local)
-    for path in gone.union(written.keys).sorted(by: { KeyOrder.precedes($0, $1) }) {
+    for path in gone.union(written.keys).inKeyOrder() {
       let old = before.entry(path)
       let new = written[path]
       guard old != nil || new != nil else { continue }

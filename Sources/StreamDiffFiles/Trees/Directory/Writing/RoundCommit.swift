@@ -39,7 +39,7 @@ struct RoundCommit {
 
   mutating func run() throws {
     staged.clearBatch()
-    let paths = staged.files.keys.sorted { KeyOrder.precedes($0, $1) }
+    let paths = staged.files.keys.inKeyOrder()
     for path in paths { try makeTemporaryFile(for: path) }
     staged.originals.endRound()
     try staged.evacuateSpares()
