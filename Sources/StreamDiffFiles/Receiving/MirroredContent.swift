@@ -1,8 +1,8 @@
 package import StreamDiffCore
 
 /// A mirror's source keyspace, sent in the order of a push: by the source, or by the target once it has decoded patches.
-package struct MirroredContent<Content: SyncSource>: SyncSource {
-  private let content: Content
+package struct MirroredContent<Content: SyncSource>: SyncSource, ContentWrapper {
+  package let content: Content
   package var index: LogIndex
   package var pushState: PushState
   package var countedEntries: Int
@@ -14,16 +14,7 @@ package struct MirroredContent<Content: SyncSource>: SyncSource {
     countedEntries = content.tree.count
   }
 
-  package var tree: MerkleTree { content.tree }
   package var deadlines: (any SyncSource)? { content.deadlines }
-
-  package func readRecords(
-    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
-  )
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
 
   package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {

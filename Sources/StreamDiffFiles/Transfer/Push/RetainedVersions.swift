@@ -58,18 +58,11 @@ extension PushClient {
 }
 
 /// A stored version whose links out of the tree count as deletions, as those of a directory on disk do.
-private struct GuardedVersion<Content: SyncSource>: SyncSource {
+private struct GuardedVersion<Content: SyncSource>: SyncSource, ContentWrapper {
   let content: Content
 
   var index: LogIndex { content.index }
-  var tree: MerkleTree { content.tree }
   var countedEntries: Int { content.countedEntries }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
     try content.readValues(of: keys, visit)

@@ -1,7 +1,7 @@
 import StreamDiffCore
 
 /// A pushed tree whose pieces lie in a `KeptBase`.
-struct KeptContent: SyncSource {
+struct KeptContent: SyncSource, ContentWrapper {
   var content: DirectoryContent
   private let location: TreeLocation
   private let packs: [KeptPack]
@@ -19,7 +19,6 @@ struct KeptContent: SyncSource {
     namesOfLargeFiles = names
   }
 
-  var tree: MerkleTree { content.tree }
   var countedEntries: Int { content.files }
 
   /// The file of the copy that holds an entry's content, and where that begins.
@@ -30,12 +29,6 @@ struct KeptContent: SyncSource {
       if let place = pack.places[name] { return (pack.name, place.offset, true) }
     }
     return (name, 0, false)
-  }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
   }
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {

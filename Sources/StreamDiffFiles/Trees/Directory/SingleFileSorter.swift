@@ -1,4 +1,4 @@
-public import StreamDiffCore
+package import StreamDiffCore
 
 /// Sorts the operations of `push --file`. One file says nothing about the others in the keyspace, so a guarded push
 /// refuses to delete any of them, however few, except for the former side files of a database.
@@ -34,7 +34,7 @@ struct SingleFileSorter: OperationSorter {
 }
 
 extension DirectorySource {
-  public func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+  package func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
     guard let file = location.file, !rules.replacesPredecessor else {
       return DirectorySorter(self, rules) { content.entry($0)?.outwardTarget != nil }
     }

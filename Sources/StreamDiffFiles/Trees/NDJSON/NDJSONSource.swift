@@ -1,9 +1,9 @@
-public import StreamDiffCore
+package import StreamDiffCore
 
 /// The source of a session that pushes an NDJSON file. Sorts its entries into a temporary file, so that the original
 /// may change after `scan` has returned.
-public struct NDJSONSource: SyncSource {
-  private let entries: SortedEntries
+package struct NDJSONSource: SyncSource, ContentWrapper {
+  package let content: SortedEntries
   /// The number of lines that a later line with the same key replaces.
   let repeatedKeys: Int
 
@@ -15,21 +15,13 @@ public struct NDJSONSource: SyncSource {
     NDJSONSource(try await EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: bounds).read())
   }
 
-  init(_ content: EntryFile.Content) {
-    entries = content.entries
-    repeatedKeys = content.lines - content.entries.tree.count
+  init(_ file: EntryFile.Content) {
+    content = file.entries
+    repeatedKeys = file.lines - file.entries.tree.count
   }
 
-  public var tree: MerkleTree { entries.tree }
-
-  public func readRecords(
-    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
-  ) throws {
-    try entries.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
-  public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    try entries.readValues(of: keys, visit)
+    try content.readValues(of: keys, visit)
   }
 }

@@ -1,14 +1,14 @@
 import Glibc
-public import StreamDiffCore
+package import StreamDiffCore
 
 /// The source of a session that pushes a directory. Scans it once, and reads its files again when it sends them.
-public struct DirectorySource: SyncSource {
+package struct DirectorySource: SyncSource, ContentWrapper {
   package let location: TreeLocation
   /// What the scan has found, including the files that a push leaves out.
   let scanned: DirectoryScan
   package private(set) var content: DirectoryContent
   /// Entries that are there and not in the content. Whoever deletes what the content lacks must not delete these.
-  public private(set) var unread: [UnreadEntry]
+  package private(set) var unread: [UnreadEntry]
   /// The names that are there and not in the content, for any reason. See `PlanRules.skipped`.
   private(set) var skippedNames: Set<[UInt8]>
   /// The paths that were found, and were gone when they were read.
@@ -22,13 +22,13 @@ public struct DirectorySource: SyncSource {
   let options: ScanOptions
 
   /// Sockets, pipes and devices, which are left out. Printable.
-  public var skipped: [String] { scanned.skipped.map { printable($0) } }
+  package var skipped: [String] { scanned.skipped.map { printable($0) } }
   /// Files that are setuid or setgid; these bits are not transferred. Printable.
-  public var setIDFiles: [String] { scanned.setIDFiles.map { printable($0) } }
+  package var setIDFiles: [String] { scanned.setIDFiles.map { printable($0) } }
   /// Programs that have capabilities, which are not transferred. Printable.
   package var capabilityFiles: [String] { scanned.capabilityFiles.map { printable($0) } }
   /// The number of partial files of an interrupted pull, which are left out.
-  public var partialFiles: Int { scanned.partialFiles.count }
+  package var partialFiles: Int { scanned.partialFiles.count }
 
   /// Reads everything in the directory that is not excluded.
   /// - Parameter watched: the tree that has the last scan of this directory.
@@ -77,12 +77,11 @@ public struct DirectorySource: SyncSource {
     vanished = gone + lost
   }
 
-  public var tree: MerkleTree { content.tree }
   /// The number of files and links.
-  public var files: Int { content.files }
-  public var countedEntries: Int { files }
+  package var files: Int { content.files }
+  package var countedEntries: Int { files }
   /// The size of all files together.
-  public var fileBytes: UInt64 { content.fileBytes }
+  package var fileBytes: UInt64 { content.fileBytes }
 
   /// The paths of the entries whose ACLs are not transferred.
   var accessListPaths: [[UInt8]] {
@@ -92,14 +91,14 @@ public struct DirectorySource: SyncSource {
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
   /// - Returns: the bits that are set there; nil where the records differ in anything else.
-  public func setIDBits(_ operation: PlannedOperation) -> UInt16? { content.setIDBits(operation) }
+  package func setIDBits(_ operation: PlannedOperation) -> UInt16? { content.setIDBits(operation) }
 
   /// Computes the root digest that the directory would have with what only the keyspace has.
   ///
   /// - Parameters:
   ///   - bits: the setuid and setgid bits of files, by path.
   ///   - strays: pieces that no file lists.
-  public func root(withSetIDBits bits: [[UInt8]: UInt16], strays: [DigestRecord]) -> Digest {
+  package func root(withSetIDBits bits: [[UInt8]: UInt16], strays: [DigestRecord]) -> Digest {
     DirectoryContent(
       content.entries.map { entry in
         var entry = entry
@@ -133,22 +132,17 @@ public struct DirectorySource: SyncSource {
 
   package func record(of path: [UInt8]) -> DirectoryRecord? { content.entry(path)?.record }
 
-  public func readRecords(
-    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
-  ) throws {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
   /// Reads the values of the keys, and checks that each piece is as the scan found it: by its checksum, since the receiver finds
   /// the digest of what it gets, and a wrong one would give it another root.
   ///
   /// - Throws: `SyncLocalError` (`.sourceChanged`) that names the file when it has changed since the scan.
-  public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
     try content.values.read(keys, in: RootedDirectory(opening: location), onChange: changes.note, visit)
   }
 
-  public func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+  package func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  {
     try content.values.readLists(keys, visit)
   }
 
@@ -159,7 +153,7 @@ public struct DirectorySource: SyncSource {
   /// send all the rest. If something is gone, it may have been renamed, so its new name is looked for.
   ///
   /// - Returns: `nil` where no session found a change, or too many did.
-  public func renewed() async throws -> DirectorySource? {
+  package func renewed() async throws -> DirectorySource? {
     let suspects = changes.paths
     // A watched tree knows what has changed.
     let watched = options.cache.watched

@@ -1,22 +1,14 @@
 import StreamDiffCore
 
 /// The destination of a pull as it was compared, with access to the bytes of its files.
-struct DirectoryBase: SyncContent, DeltaBase {
+struct DirectoryBase: ContentWrapper, DeltaBase {
   let content: DirectoryContent
   let root: OpenFile
   let location: TreeLocation
   let suspects: SuspectFiles
   let spareNames: SpareNames
 
-  var index: LogIndex { content.index }
-  var tree: MerkleTree { content.tree }
   var readsInAnyOrder: Bool { true }
-
-  func readRecords(
-    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
-  ) throws {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
 
   /// Checks pieces by their checksums only: what is built from them is verified by its SHA-256.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
