@@ -9,8 +9,8 @@ package final class PlanSummary: Differences {
 
   private struct State {
     /// A hash of each changed name, so that a key planned again after an interruption counts once.
-    var changed: Set<UInt64> = []
-    var deleted: Set<UInt64> = []
+    var changed: Set<Int> = []
+    var deleted: Set<Int> = []
     var isFull = true
     var isEmpty = true
     var keys: [[UInt8]] = []
@@ -18,11 +18,11 @@ package final class PlanSummary: Differences {
     /// Whether each changed name is deleted; only with `listsChanges`.
     var changes: [[UInt8]: Bool] = [:]
     /// A hash of each change that `firstSent` has returned.
-    var sent: Set<UInt64> = []
+    var sent: Set<Int> = []
     /// A hash of the path of each file that the receiver has in another version.
-    var replaced: Set<UInt64> = []
+    var replaced: Set<Int> = []
     /// The planned bytes of each file, by the hash of its path. Its record may come before or after them.
-    var fileBytes: [UInt64: UInt64] = [:]
+    var fileBytes: [Int: UInt64] = [:]
     /// The planned bytes of the values that replace others in a plain keyspace.
     var replacedValueBytes: UInt64 = 0
   }
@@ -45,7 +45,7 @@ package final class PlanSummary: Differences {
         if operation.change == .delete || operation.expectation != .absent { state.isFull = false }
         guard let name = name(of: operation.key) else { continue }
         if !isDirectory(name) {
-          let hash = Self.hash(name)
+          let hash = name.hashValue
           state.changed.insert(hash)
           if operation.change == .delete { state.deleted.insert(hash) }
           if listsChanges { state.changes[name] = operation.change == .delete }
@@ -56,7 +56,7 @@ package final class PlanSummary: Differences {
   }
 
   private func countBytes(of operations: [PlannedOperation], in state: inout State) {
-    var last: (path: ArraySlice<UInt8>, hash: UInt64)?
+    var last: (path: ArraySlice<UInt8>, hash: Int)?
     for operation in operations {
       guard case .put(let bytes) = operation.change else { continue }
       guard kind == .directory else {
@@ -64,7 +64,7 @@ package final class PlanSummary: Differences {
         continue
       }
       let path = DirectoryKey.path(of: operation.key)
-      let hash = if let last, last.path == path { last.hash } else { Self.hash(Array(path)) }
+      let hash = if let last, last.path == path { last.hash } else { Array(path).hashValue }
       last = (path, hash)
       if !DirectoryKey.isRecord(operation.key) {
         state.fileBytes[hash, default: 0] += UInt64(bytes)
@@ -85,14 +85,14 @@ package final class PlanSummary: Differences {
   var fileBytes: UInt64 { state.withLock { $0.fileBytes.values.reduce(0, +) } }
 
   /// The planned bytes of a file.
-  func bytes(of path: [UInt8]) -> UInt64 { state.withLock { $0.fileBytes[Self.hash(path)] ?? 0 } }
+  func bytes(of path: [UInt8]) -> UInt64 { state.withLock { $0.fileBytes[path.hashValue] ?? 0 } }
 
   /// Whether the plan changes a file of which the receiver has another version.
-  func replaces(_ path: [UInt8]) -> Bool { state.withLock { $0.replaced.contains(Self.hash(path)) } }
+  func replaces(_ path: [UInt8]) -> Bool { state.withLock { $0.replaced.contains(path.hashValue) } }
 
   /// The planned bytes of a file; 0 unless the receiver has another version of it.
   func replacedBytes(of path: [UInt8]) -> UInt64 {
-    let hash = Self.hash(path)
+    let hash = path.hashValue
     return state.withLock { $0.replaced.contains(hash) ? $0.fileBytes[hash] ?? 0 : 0 }
   }
 
@@ -102,7 +102,7 @@ package final class PlanSummary: Differences {
     state.withLock { state in
       operations.compactMap { operation in
         guard let name = name(of: operation.key) else { return nil }
-        let hash = Self.hash(name)
+        let hash = name.hashValue
         let isDeletion = operation.change == .delete
         guard state.changed.contains(hash), state.sent.insert(isDeletion ? ~hash : hash).inserted else {
           return nil
@@ -138,14 +138,12 @@ package final class PlanSummary: Differences {
   /// The first planned names, at most `listed`.
   var keys: [[UInt8]] { state.withLock { $0.keys } }
 
-  private static func hash(_ name: [UInt8]) -> UInt64 { UInt64(bitPattern: Int64(name.hashValue)) }
-
   /// Forgets planned deletions, which come last and were not sent, and what is not sent any more.
   func beginAgain(without names: [[UInt8]]) {
     state.withLock { state in
       state.changed.subtract(state.deleted)
       state.deleted = []
-      for name in names { state.changed.remove(Self.hash(name)) }
+      for name in names { state.changed.remove(name.hashValue) }
     }
   }
 

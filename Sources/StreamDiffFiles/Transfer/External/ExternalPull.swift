@@ -12,10 +12,7 @@ struct ExternalPull {
   let observer: any TransferObserver
 
   func run(_ client: any PullClient) async throws -> PullResult {
-    let exclusions: Exclusions
-    do { exclusions = try Exclusions(sent: options.exclude) } catch {
-      throw ClientFailure(.refused, "--exclude: \(error)")
-    }
+    let exclusions = try options.exclusions()
     let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
     let meter = SyncMeter()
     let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace, pull.handshake) {

@@ -109,11 +109,9 @@ final class InputKeeper: Sendable {
         try !options.exclusions().contains(path)
       else { continue }
       let name = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path
-      func next(after key: [UInt8]) async throws -> [UInt8] {
-        try await client.entries(after: key, limit: 1, in: keyspace).first?.key ?? []
-      }
+
       var present: [[UInt8]] = []
-      for each in [name, name + [slash]] where try await next(after: each) == DirectoryKey.record(each) {
+      for each in [name, name + [slash]] where try await client.hasEntry(each, in: keyspace) {
         present.append(each)
       }
       if present.contains(path), !input.isRepository {
@@ -130,7 +128,10 @@ final class InputKeeper: Sendable {
         throw refusal("a deployed tree, and the next one would lack it")
       }
       // An empty directory in the place of a repository loses nothing by the exclusion.
-      if present == [path], try await !next(after: path + [0, 0xff]).starts(with: path) { present = [] }
+      if present == [path] {
+        let next = try await client.entries(after: path + [0, 0xff], limit: 1, in: keyspace).first
+        if next?.key.starts(with: path) != true { present = [] }
+      }
       guard present.isEmpty else {
         throw refusal("DEST, where the keyspace has other content at \(printable(name))")
       }

@@ -343,7 +343,7 @@ extension PushOptions {
 extension TreeLocation {
   /// The directory or file without symbolic links; `nil` if its path has been switched since it was pinned.
   fileprivate var resolvedPath: String? {
-    let resolved = PathText.resolved(file.map { "\(path)/\(PathText.string($0.localName))" } ?? path)
+    let resolved = PathText.resolved(shownPath)
     return isSuperseded ? nil : resolved
   }
 }

@@ -272,7 +272,7 @@ struct PushTransfer {
     session.overwrites = options.overwrites
     session.keptBack = options.keptBack
     if case .path(let path) = source, kind == .directory { session.topMode = TopMode(ofDirectoryAt: path) }
-    session.writer = WriterQueue.name
+    session.writer = WriterName.current
     if !options.deletesExcluded { session.rules.exclusions = exclusions }
     session.tuning = SessionTuning.ofClient(options.settings)
     session.controller.trace = options.trace

@@ -25,6 +25,4 @@ struct WriterQueue {
     }
   }
 
-  /// The name of this push, shown to pushes that wait for it.
-  static var name: String { WriterName.current }
 }

@@ -82,7 +82,7 @@ struct PieceHasher: Sendable {
 }
 
 /// The piece of which a hole consists. Comparing with it is several times faster than cutting and hashing.
-private enum ZeroPiece {
+enum ZeroPiece {
   private static let zeros: [UInt8] = Array(repeating: 0, count: FastCDC.maximum)
 
   static let piece: FileContent.Piece = {

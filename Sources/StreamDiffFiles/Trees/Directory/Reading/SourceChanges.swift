@@ -3,8 +3,6 @@ import Synchronization
 
 /// The entries of a directory that changed between its scan and the moment at which a session sent them.
 final class SourceChanges: Sendable {
-  /// Each costs another session.
-  private static let maximumRenewals = PushMachine.maximumRenewals
 
   /// After so many renewals, every change of a file counts against it, so that many busy files cannot exhaust them.
   private static let patientRenewals: Int = 10
@@ -40,7 +38,7 @@ final class SourceChanges: Sendable {
   /// the directory is looked at again.
   func next() -> SourceChanges? {
     let found = found.withLock(\.self)
-    guard !found.isEmpty, renewals < Self.maximumRenewals else { return nil }
+    guard !found.isEmpty, renewals < PushMachine.maximumRenewals else { return nil }
     return SourceChanges(
       earlier: earlier.union(found), restless: restless.union(earlier.intersection(found)),
       renewals: renewals + 1)

@@ -149,10 +149,12 @@ public final class DirectorySink: SyncSink {
     try withWriter { try body($0.staged.partialFiles.placed) }
   }
 
-  func display(_ path: [UInt8]) -> String { RootedDirectory(root: lock.root, at: location).display(path) }
+  private func openTree() -> RootedDirectory { RootedDirectory(root: lock.root, at: location) }
+
+  func display(_ path: [UInt8]) -> String { openTree().display(path) }
 
   private func removeUseless() throws(FileError) {
-    let tree = RootedDirectory(root: lock.root, at: location)
+    let tree = openTree()
     for name in useless.withLock({ exchange(&$0, with: []) }) {
       let (parent, last) = try tree.parent(of: name)
       guard withCString(last, { unlinkat(parent.descriptor, $0, 0) }) == 0 || errno == ENOENT else {
@@ -258,7 +260,7 @@ public final class DirectorySink: SyncSink {
   /// See `ServedTime`. An archive keeps its times.
   private func advanceTimes(of changed: Set<[UInt8]>, in content: DirectoryContent, beyond liveTree: String) {
     guard content.entry([]) == nil, PathText.exists(liveTree) else { return }
-    let tree = RootedDirectory(root: lock.root, at: location)
+    let tree = openTree()
     for path in changed {
       guard let entry = content.entry(path), entry.kind == .file, entry.stamp == nil else { continue }
       ServedTime.advance(of: path, in: tree, beyond: liveTree)
@@ -268,14 +270,14 @@ public final class DirectorySink: SyncSink {
   /// Gives a deployment the content of its next tree. Only the pull of an archive links files that it does not write.
   private func passOn(_ content: DirectoryContent) {
     guard let cache else { return }
-    let tree = RootedDirectory(root: lock.root, at: location)
+    let tree = openTree()
     next?.note(
       content.restamped(in: tree, except: suspects.all, keepsKnown: content.entry([]) == nil), for: cache)
   }
 
   /// Passes the pieces of the written files on to the next scan.
   private func rememberFiles(of writer: DirectoryWriter) {
-    let tree = RootedDirectory(root: lock.root, at: location)
+    let tree = openTree()
     let written = writer.reported.content.writtenEntries(among: writer.changedFiles, in: tree)
     watched?.expect(written)
     guard let cache, WrittenFiles.repays(written, saving: writer.reported.content) else { return }
@@ -392,7 +394,7 @@ public final class DirectorySink: SyncSink {
   func fileMode() async -> UInt16? {
     guard let name = location.file?.name else { return nil }
     return await FileThreads.run {
-      let status = try? RootedDirectory(root: self.lock.root, at: self.location).status(of: name)
+      let status = try? self.openTree().status(of: name)
       return status.map { UInt16($0.st_mode & 0o7777) }
     }
   }

@@ -15,10 +15,7 @@ struct KeptRuns {
   private static let longRunBytes: Int = 1 << 20
 
   /// The digest of every piece of zeros, except for one that ends a file.
-  static let digestOfZeros: Digest = {
-    let zeros = [UInt8](repeating: 0, count: FastCDC.maximum)
-    return SHA256.digest(Array(zeros.prefix(FastCDC.cut(zeros.span.bytes))))
-  }()
+  static let digestOfZeros: Digest = ZeroPiece.piece.digest
 
   /// `false` leaves a copy in the kernel unchecked. That suits a file whose readers check it, and that has no fingerprint.
   var readsBack: Bool = true

@@ -171,9 +171,9 @@ final class PartialFiles {
   }
 
   /// Removes what earlier pulls and sessions left.
-  func removeAll(where isRemoved: (PartialFile) -> Bool = { _ in true }) {
-    remove(all.filter(isRemoved))
-    files = files.mapValues { $0.filter { !isRemoved($0) } }.filter { !$0.value.isEmpty }
+  func removeAll() {
+    remove(all)
+    files = [:]
   }
 
   /// Drops journal entries of files that have their names.
