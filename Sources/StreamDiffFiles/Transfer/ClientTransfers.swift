@@ -3,7 +3,7 @@ public import StreamDiffCore
 extension StreamDiffClient {
   /// Makes a keyspace equal to a directory or a file of NDJSON.
   ///
-  /// If a file cannot be read, the push sends all others, deletes nothing, and returns a result that is not complete.
+  /// If a file cannot be read, the push keeps its former content, sends all others, and returns a result that is not complete.
   ///
   /// The transfer uses the default tunables and those of the server. `onWarning` gets notices, such as that of a
   /// skipped socket.
@@ -17,18 +17,10 @@ extension StreamDiffClient {
   }
 
   /// Compares a directory or a file of NDJSON with a keyspace, and changes neither.
-  public func verify(
-    _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
-    onWarning: @escaping @Sendable (String) -> Void = { _ in }
-  ) async throws(ClientFailure) -> VerifyResult {
-    try await verify(path, against: keyspace, format: format, copyingLinks: false, onWarning: onWarning)
-  }
-
-  /// Compares a directory with a keyspace, and changes neither.
   /// - Parameter copyingLinks: compares what symbolic links lead to, as `PushOptions.copiesLinks` sends it.
   public func verify(
     _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
-    copyingLinks: Bool, onWarning: @escaping @Sendable (String) -> Void = { _ in }
+    copyingLinks: Bool = false, onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> VerifyResult {
     do {
       return try await read(.unnamed, of: keyspace) { reader in

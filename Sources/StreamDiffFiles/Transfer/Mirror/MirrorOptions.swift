@@ -92,14 +92,9 @@ extension StreamDiffClient {
 
   /// Makes a mirror's target in this client's group writable, and stops the mirror. Safe to repeat.
   /// - Returns: the source index of the last complete round; `nil` if there was none, or the keyspace is not a mirror.
-  @discardableResult
-  public func detachMirror(_ keyspace: KeyspaceName = .default) async throws(ClientFailure) -> LogIndex? {
-    try await detachMirror(keyspace) { _ in }
-  }
-
   /// - Parameter onWarning: called if the first copy was not complete.
   @discardableResult
-  public func detachMirror(_ keyspace: KeyspaceName = .default, onWarning: (String) -> Void)
+  public func detachMirror(_ keyspace: KeyspaceName = .default, onWarning: (String) -> Void = { _ in })
     async throws(ClientFailure) -> LogIndex?
   {
     guard case .progress(let progress) = try await detach(MirrorMessage.Start(keyspace, client: .random()))
