@@ -121,17 +121,17 @@ struct Verify: NamedCommand {
         try ReleaseExclusions(for: path, adding: exclusions) { Output.complain($0) }
       }
       let format: SourceFormat = releasedPath.map(PathText.isFile) == true ? .file : input.format
+      func verify(with client: any PullClient) async throws -> VerifyResult {
+        try await client.verify(
+          location, against: keyspace.name, format: format, excluding: release?.stored ?? exclusions,
+          locally: release?.local, copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
+      }
       let result: VerifyResult
       if let backup = try stored.read(at: snapshot, of: selection) {
-        result = try await backup.open(keyspace.name, observer: server.observer).version.verify(
-          location, format: format, excluding: release?.stored ?? exclusions, locally: release?.local,
-          copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
+        result = try await backup.open(keyspace.name, observer: server.observer).version.withClient(verify)
       } else {
         result = try await snapshot.completed(by: selection).withClient(connection, of: keyspace.name) {
-          client in
-          try await client.verify(
-            location, against: keyspace.name, format: format, excluding: release?.stored ?? exclusions,
-            locally: release?.local, copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
+          try await verify(with: $0)
         }
       }
       result.unsupported.complain()

@@ -33,6 +33,9 @@ extension StreamDiffClient {
     }
   }
 
+}
+
+extension PullClient {
   /// - Parameter localExclusions: replaces `exclusions` for `location`.
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
@@ -44,7 +47,8 @@ extension StreamDiffClient {
     let verification = Verification(
       location: location, keyspace: keyspace, format: format, exclusions: exclusions,
       exclusionsHere: localExclusions ?? exclusions,
-      links: copyingLinks ? CopiedLinks(sparing: secrets) : nil, observer: observer,
+      links: copyingLinks ? CopiedLinks(sparing: (self as? any PushClient)?.secrets ?? []) : nil,
+      observer: observer,
       onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }

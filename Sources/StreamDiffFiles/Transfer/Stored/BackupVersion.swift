@@ -75,20 +75,12 @@ package struct BackupVersion: BackupContent, StoredContent {
     return value
   }
 
-  /// Compares a location with this version, as `StreamDiffClient.verify` does with a keyspace.
-  package func verify(
-    _ location: TransferLocation, format: SourceFormat, excluding exclusions: Exclusions,
-    locally localExclusions: Exclusions?,
-    copyingLinks: Bool, observer: any TransferObserver,
-    onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
-  ) async throws -> VerifyResult {
+  /// Runs `body` with a client that reads this version.
+  package func withClient(_ body: (any PullClient) async throws -> VerifyResult) async throws -> VerifyResult
+  {
     let client = StoredClient(self)
     defer { client.close() }
-    return try await Verification(
-      location: location, keyspace: name, format: format, exclusions: exclusions,
-      exclusionsHere: localExclusions ?? exclusions,
-      links: copyingLinks ? CopiedLinks(sparing: []) : nil, observer: observer, onFound: onFound
-    ).run(client)
+    return try await body(client)
   }
 }
 
