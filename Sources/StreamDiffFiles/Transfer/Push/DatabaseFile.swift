@@ -49,8 +49,10 @@ struct DatabaseFile {
   /// - Returns: `nil` if the file is a whole copy of the database.
   func flawed(named name: [UInt8]) -> IncompleteDatabase? {
     if hasHotJournal { return IncompleteDatabase(path: name, flaw: .inTransaction) }
-    guard let log = DatabaseLog(at: path + "-wal") else { return nil }
-    let lacksCommits = log.hasCommits(missingFrom: file)
+    guard let status = PathText.status(path + "-wal"), status.isFile, status.st_size > SQLiteLog.headerBytes
+    else { return nil }
+    let log = FileStamp(status)
+    let lacksCommits = Self.hasCommits(inLog: path + "-wal", log, missingFrom: file)
     guard lacksCommits != false else { return nil }
     var database = IncompleteDatabase(
       path: name, flaw: lacksCommits == true ? .lacksCommits : .mayLackCommits)

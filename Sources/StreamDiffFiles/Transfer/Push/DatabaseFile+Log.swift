@@ -1,30 +1,15 @@
 import Glibc
 import StreamDiffCore
 
-/// The write-ahead log of a SQLite database on disk. It is read without SQLite, which would write to both files.
-struct DatabaseLog {
+/// Reads the write-ahead log without SQLite, which would write to both files.
+extension DatabaseFile {
   /// A longer log is not read. SQLite keeps one to about 4 MB, unless a reader or a large transaction holds it up.
-  private static let maximumBytes: UInt64 = 1 << 30
-
-  private let path: String
-  private let stamp: FileStamp
-
-  /// - Returns: `nil` unless the path leads to a file that is long enough to hold a commit.
-  init?(at path: String) {
-    guard let status = PathText.status(path), status.isFile,
-      status.st_size > SQLiteLog.headerBytes
-    else { return nil }
-    self.path = path
-    stamp = FileStamp(status)
-  }
-
-  /// Its status change, in Unix nanoseconds.
-  var changed: UInt64 { stamp.changed }
+  private static let maximumLogBytes: UInt64 = 1 << 30
 
   /// A checkpoint leaves the log in place, so only the pages show whether its commits are in the database. Blocks.
   /// - Returns: `nil` if the log cannot be read or understood, is too long, or has changed meanwhile.
-  func hasCommits(missingFrom database: OpenFile) -> Bool? {
-    guard stamp.size <= Self.maximumBytes, let file = OpenFile.opening(path, O_RDONLY | O_NONBLOCK) else {
+  static func hasCommits(inLog path: String, _ stamp: FileStamp, missingFrom database: OpenFile) -> Bool? {
+    guard stamp.size <= maximumLogBytes, let file = OpenFile.opening(path, O_RDONLY | O_NONBLOCK) else {
       return nil
     }
     do {
@@ -37,7 +22,7 @@ struct DatabaseLog {
         guard log.add(frame: frame) else { break }
         index += 1
       }
-      if try Self.differs(log, in: file, from: database) { return true }
+      if try differs(log, in: file, from: database) { return true }
       return stamp.hasSameData(as: try file.status(path: path)) ? false : nil
     } catch {
       return nil
