@@ -28,12 +28,3 @@ enum ForwardingLink {
     if exists(at: path, in: root) { try? root.removeTree(BytePath(path).withoutSlash) }
   }
 }
-
-extension BytePath {
-  /// The path without the final "/" of a directory.
-  var withoutSlash: [UInt8] { DirectoryKey.isDirectory(bytes) ? bytes.dropLast() : bytes }
-}
-
-extension stat {
-  var isDirectory: Bool { st_mode & S_IFMT == S_IFDIR }
-}

@@ -108,7 +108,7 @@ final class InputKeeper: Sendable {
         let path = options.layout == nil ? entry : options.layout?.replacedPath(of: entry), !path.isEmpty,
         try !options.exclusions().contains(path)
       else { continue }
-      let name = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path
+      let name = BytePath(path).withoutSlash
 
       var present: [[UInt8]] = []
       for each in [name, name + [slash]] where try await client.hasEntry(each, in: keyspace) {

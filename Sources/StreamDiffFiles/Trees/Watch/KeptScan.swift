@@ -1,5 +1,5 @@
 import Glibc
-import StreamDiffCore
+package import StreamDiffCore
 
 /// The scan of a watched tree, with what it takes to bring parts of it up to date.
 struct KeptScan: Sendable {
@@ -28,7 +28,7 @@ struct KeptScan: Sendable {
     _ options: ScanOptions, meter: ScanMeter
   ) async throws -> [[UInt8]] {
     var names = names
-    for path in scan.unread.map(\.path) + distrusted { names[DirectoryKey.withoutSlash(path)] = true }
+    for path in scan.unread.map(\.path) + distrusted { names[BytePath(path).withoutSlash] = true }
     guard !names.isEmpty else { return [] }
     // A link may lead to another directory by now, whatever the event was.
     for name in names.keys where scan.links.contains(name) { names[name] = true }
@@ -92,7 +92,7 @@ private struct PartialWalk: Sendable {
     for var (name, isDeep) in changed {
       // An entry needs its directory, whose own event may not have arrived yet.
       while case let parent = BytePath(name).parent, !parent.isEmpty, content.entry(parent) == nil {
-        (name, isDeep) = (DirectoryKey.withoutSlash(parent), true)
+        (name, isDeep) = (BytePath(parent).withoutSlash, true)
       }
       starts[name] = isDeep || starts[name] == true
     }
@@ -147,7 +147,7 @@ extension DirectoryScan {
   mutating func remove(_ paths: [[UInt8]]) {
     guard !paths.isEmpty else { return }
     var changes: [[UInt8]: DirectoryEntry?] = [:]
-    for name in paths.map(DirectoryKey.withoutSlash) {
+    for name in paths.map({ BytePath($0).withoutSlash }) {
       changes.updateValue(nil, forKey: name)
       for entry in content.entries.elements(under: name + [UInt8(ascii: "/")], path: \.path) {
         changes.updateValue(nil, forKey: entry.path)
@@ -175,8 +175,7 @@ extension DirectoryScan {
   }
 }
 
-extension DirectoryKey {
-  static func withoutSlash(_ path: [UInt8]) -> [UInt8] {
-    isDirectory(path) ? path.dropLast() : path
-  }
+extension BytePath {
+  /// The path without the final "/" of a directory.
+  package var withoutSlash: [UInt8] { DirectoryKey.isDirectory(bytes) ? bytes.dropLast() : bytes }
 }

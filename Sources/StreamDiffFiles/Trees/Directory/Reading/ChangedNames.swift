@@ -53,7 +53,7 @@ struct ChangedNames {
     recent: Set<[UInt8]>
   ) -> [UInt8]? {
     for entry in source.content.entries where !entry.path.isEmpty {
-      let path = entry.kind == .directory ? Array(entry.path.dropLast()) : entry.path
+      let path = BytePath(entry.path).withoutSlash
       let parent = Array(path.dropLast(BytePath(path).name.count))
       guard let paths = listed[parent] else { continue }
       guard paths.contains(path) else { return path }

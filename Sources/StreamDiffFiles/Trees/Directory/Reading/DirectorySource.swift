@@ -73,7 +73,7 @@ package struct DirectorySource: SyncSource, ContentWrapper {
     scanned = scan
     content = scan.content
     unread = scan.unread
-    skippedNames = Set(scan.unread.map { DirectoryKey.withoutSlash($0.path) })
+    skippedNames = Set(scan.unread.map { BytePath($0.path).withoutSlash })
     vanished = gone + lost
   }
 
@@ -200,7 +200,7 @@ package struct DirectorySource: SyncSource, ContentWrapper {
     var options = options
     if !hasNewNames { options.didWalk = nil }
     var kept = await FileThreads.run { [scan] in KeptScan(scan, isDestination: false) }
-    let names = Dictionary(paths.map { (DirectoryKey.withoutSlash($0), true) }) { first, _ in first }
+    let names = Dictionary(paths.map { (BytePath($0).withoutSlash, true) }) { first, _ in first }
     _ = try await kept.update(
       names, distrusting: changes.paths.intersection(paths), expecting: WrittenFiles(), in: location, options,
       meter: ScanMeter())
