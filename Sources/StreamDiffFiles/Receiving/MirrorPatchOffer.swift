@@ -14,10 +14,7 @@ package enum MirrorPatchOffer {
     options: SenderOptions
   ) async throws -> Bool {
     let adaptation = options.controller.shared ?? SenderAdaptation(options)
-    var configuration = SyncSender.Configuration(
-      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
-    configuration.index = source.index
-    configuration.pushState = source.pushState
+    var configuration = options.configuration(sending: source)
     configuration.topMode = options.topMode
     for case .send(.hello(var hello)) in SyncSender(configuration).start() {
       hello.pullResponse = PullResponse(isArchive: false, patchSizes: patches.map { UInt64($0.byteCount) })

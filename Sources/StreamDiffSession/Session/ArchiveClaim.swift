@@ -44,9 +44,5 @@ package enum ArchiveClaim: String, Sendable {
 }
 
 extension SyncContent {
-  package func hasTopRecord() throws -> Bool {
-    var records: [DigestRecord] = []
-    try readRecords(from: DirectoryKey.top, to: DirectoryKey.top + [0], limit: 1, into: &records)
-    return !records.isEmpty
-  }
+  package func hasTopRecord() throws -> Bool { try hasRecord(of: []) }
 }

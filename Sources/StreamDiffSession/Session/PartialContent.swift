@@ -87,11 +87,7 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
   private static func check(_ selection: PathSelection, in source: Source, isDirectory: Bool) throws {
     guard isDirectory else { throw GRPCStatus(.failedPrecondition, Exclusions.pathsNeedDirectory) }
     for path in selection.paths {
-      var found: [DigestRecord] = []
-      for key in [path, path + [UInt8(ascii: "/")]].map(DirectoryKey.record) {
-        try source.readRecords(from: key, to: key + [0], limit: 1, into: &found)
-      }
-      guard found.isEmpty else { continue }
+      if try source.hasRecord(of: path) || source.hasRecord(of: path + [UInt8(ascii: "/")]) { continue }
       let note = path.contains(where: { "*?[".utf8.contains($0) }) ? " (paths are not patterns)" : ""
       throw GRPCStatus(
         .notFound, "--path: the keyspace has no \(printable(path))\(note); `streamdiff ls` lists its paths")

@@ -70,10 +70,7 @@ package enum PatchStream {
     _ peer: Hello, from source: some SyncContent, over transport: some SyncTransport, options: SenderOptions
   ) async throws {
     try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
-    var configuration = SyncSender.Configuration(
-      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
-    configuration.index = source.index
-    configuration.pushState = source.pushState
+    let configuration = options.configuration(sending: source)
     for case .send(.hello(var hello)) in SyncSender(configuration).start() {
       hello.deadlines = source.deadlineSummary
       try await transport.send(.hello(hello))

@@ -72,3 +72,14 @@ package struct ControllerOptions: Sendable {
   /// A controller that outlives the session (`SessionSeries`).
   package var shared: SenderAdaptation?
 }
+
+extension SenderOptions {
+  /// What every hello of a sender says about the session and its content.
+  package func configuration(sending source: some SyncContent) -> SyncSender.Configuration {
+    var configuration = SyncSender.Configuration(
+      keyspace: self.keyspace, kind: self.kind, session: self.session, tree: source.tree)
+    configuration.index = source.index
+    configuration.pushState = source.pushState
+    return configuration
+  }
+}

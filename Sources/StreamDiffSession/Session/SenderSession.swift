@@ -51,10 +51,7 @@ final class SenderSession: Sendable {
     self.comparison = comparison
     let outbox = SenderOutbox(transport)
     (self.source, self.transport, self.options, self.pool) = (source, outbox, options, pool)
-    var configuration = SyncSender.Configuration(
-      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
-    configuration.index = source.index
-    configuration.pushState = source.pushState
+    var configuration = options.configuration(sending: source)
     configuration.topMode = options.topMode
     configuration.isCompareOnly = comparison != nil
     configuration.ignoresExtraEntries = comparison?.detail == .ownPaths

@@ -23,9 +23,7 @@ final class SourceChanges: Sendable {
   private init(earlier: Set<[UInt8]>, restless: Set<[UInt8]>, renewals: Int) {
     self.restless = restless
     (self.earlier, self.renewals) = (earlier, renewals)
-    var now = timespec()
-    clock_gettime(CLOCK_REALTIME_COARSE, &now)
-    start = UInt64(now.tv_sec) * 1_000_000_000 + UInt64(now.tv_nsec)
+    start = UInt64(Duration(onClock: CLOCK_REALTIME_COARSE).nanoseconds)
   }
 
   var paths: Set<[UInt8]> { found.withLock { $0 } }
