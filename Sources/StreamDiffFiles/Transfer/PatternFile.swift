@@ -5,20 +5,27 @@ import StreamDiffCore
 package enum PatternFile {
   /// - Parameter name: what a message calls the file.
   package static func patterns(at path: String, named name: String) throws(ClientFailure) -> [String] {
+    let bytes = try bytes(at: path, named: name, limit: ExcludeFile.maximumBytes)
+    do { return try ExcludeFile.patterns(in: bytes) } catch {
+      throw ClientFailure(.refused, "\(name), \(error)")
+    }
+  }
+
+  /// - Throws: `.refused` for a file that cannot be read, or has more than `limit` bytes.
+  package static func bytes(at path: String, named name: String, limit: Int) throws(ClientFailure) -> [UInt8]
+  {
     func failure() -> ClientFailure {
       ClientFailure(.refused, "\(name): \(String(cString: strerror(errno)))")
     }
     guard let file = fopen(PathText.cString(path), "re") else { throw failure() }
     defer { fclose(file) }
-    var bytes = [UInt8](repeating: 0, count: ExcludeFile.maximumBytes + 1)
-    let count = fread(&bytes, 1, ExcludeFile.maximumBytes + 1, file)
+    var bytes = [UInt8](repeating: 0, count: limit + 1)
+    let count = fread(&bytes, 1, limit + 1, file)
     guard ferror(file) == 0 else { throw failure() }
-    guard count <= ExcludeFile.maximumBytes else {
-      throw ClientFailure(.refused, "\(name) is larger than \(ByteSize(UInt64(ExcludeFile.maximumBytes)))")
+    guard count <= limit else {
+      throw ClientFailure(.refused, "\(name) is larger than \(ByteSize(UInt64(limit)))")
     }
-    do { return try ExcludeFile.patterns(in: Array(bytes[..<count])) } catch {
-      throw ClientFailure(.refused, "\(name), \(error)")
-    }
+    return Array(bytes[..<count])
   }
 
   static func ignoreFile(in directory: String) -> String {

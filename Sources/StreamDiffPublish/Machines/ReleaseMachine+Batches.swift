@@ -88,7 +88,7 @@ extension ReleaseMachine {
 
   /// Why the machines of a channel cannot switch in batches.
   func batchRefusal(on channel: VersionTag) -> ReleaseRefusal? {
-    guard let pacing = pacing(on: channel, movesFirst: false) else { return nil }
+    guard requiresTurns, let pacing = pacing(on: channel, movesFirst: false) else { return nil }
     return pacing.unpaced.count == followers(of: channel)?.count ? .noTurns(pacing.unpaced, on: channel) : nil
   }
 

@@ -54,6 +54,8 @@ package struct ReleaseMachine: Sendable {
   let hasReports: Bool
   /// `nil` if all machines switch at once.
   let batches: BatchPolicy?
+  /// `false` if the user has not asked for the batches. Machines that cannot take turns are then no reason to refuse.
+  let requiresTurns: Bool
   /// A release in batches does not start with fewer machines.
   let expectedMachines: Int
   /// The channel that is to move next.
@@ -85,7 +87,7 @@ package struct ReleaseMachine: Sendable {
 
   package init(
     _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, allowsWithdrawn: Bool = false,
-    batches: BatchPolicy? = nil,
+    batches: BatchPolicy? = nil, requiresTurns: Bool = true,
     expectedMachines: Int = 0, hasReports: Bool = true
   ) {
     let needsReports = batches != nil || goal.pushes && goal.canaries != nil
@@ -97,6 +99,7 @@ package struct ReleaseMachine: Sendable {
     self.guardsDeletions = guardsDeletions
     self.allowsWithdrawn = allowsWithdrawn
     self.batches = batches
+    self.requiresTurns = requiresTurns
     self.expectedMachines = expectedMachines
     channel = goal.canaries ?? target
     action = .read(

@@ -122,6 +122,7 @@ public struct ReleaseChannel: Sendable {
       (record.warnings(for: step.stage) + step.machineWarnings).forEach(warn)
       if step.stage.isHalted { warn(printable(step.stage.haltReason.utf8)) }
     }
+    if let warning = record.migrationWarning { warn(warning) }
     if let shortage = record.tagShortage {
       warn("keyspace \(target.keyspace) is near a limit: \(shortage.text)")
     }

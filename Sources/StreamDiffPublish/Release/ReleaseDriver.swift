@@ -9,7 +9,7 @@ package struct ReleaseDriver {
   /// The same store with its reports, roles and marks; `nil` for a repository.
   private let server: ServerChannels?
   private let source: ReleaseSource?
-  private let options: ReleaseOptions
+  private var options: ReleaseOptions
   private let observer: any TransferObserver
   private var machine: ReleaseMachine
   private var record: ReleaseRecord = ReleaseRecord()
@@ -17,6 +17,10 @@ package struct ReleaseDriver {
   private var lastFailure: ClientFailure?
   /// Set until the first read. A missing role must show before an upload, or a wait for canaries.
   private var checksRole: Bool
+  private var isFirstRead: Bool = true
+  /// That of the version which the job releases; always `nil` for a repository.
+  private var deployFile: DeployFile?
+  private var lacksDeployFiles: Bool = false
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
   /// The patterns of the pushed version, until the store has them.
@@ -55,10 +59,7 @@ package struct ReleaseDriver {
     options.message = options.message.map { VersionNote.fitting(message: $0, warn: observer.warn) }
     self.options = options
     self.observer = observer
-    machine = ReleaseMachine(
-      goal, on: channel, guardsDeletions: !options.deletesAnyway,
-      allowsWithdrawn: options.allowed.contains(.withdrawn), batches: options.batches,
-      expectedMachines: options.expectedMachines, hasReports: server != nil)
+    machine = ReleaseMachine(goal, on: channel, options, hasReports: server != nil)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
     record.isOnServer = server != nil
   }
@@ -70,6 +71,10 @@ package struct ReleaseDriver {
 
   /// - Parameter afterCanaries: is called when their wait is over, before the promotion.
   package consuming func run(afterCanaries: (ReleaseRecord) -> Void = { _ in }) async -> ReleaseRecord {
+    do { if let file = try source?.deployFile(), server != nil { try adopt(file) } } catch {
+      record.failure = error
+      return record
+    }
     if machine.goal.pushes { scanning = beginPush() }
     while true {
       let action = machine.action
@@ -190,25 +195,85 @@ package struct ReleaseDriver {
       return .read(try await store.positions(of: names, mayBeNew: machine.goal.pushes), reports: nil)
     }
     let target = machine.target
-    let listsAll = options.batches != nil
+    let isFirst = exchange(&isFirstRead, with: false)
+    let listsAll = options.batches != nil || isFirst && shipsCommands
+    let watcher = watcher
     let checksRole = exchange(&checksRole, with: false)
     try await channels.client.open()
     async let role: Void = checksRole ? channels.checkRole(toMove: target) : ()
-    async let reports: RolloutStatus? = withReports ? channels.reports(listsAll: listsAll) : nil
+    async let asked: RolloutStatus? =
+      withReports || isFirst && listsAll ? watcher.reports(listsAll: listsAll) : nil
     async let amended: Void = channels.amend(by: amendment)
-    let positions = try await channels.positions(of: names, mayBeNew: machine.goal.pushes)
+    let positions = try await channels.positions(
+      of: names, mayBeNew: machine.goal.pushes, findsDeployFiles: isFirst)
     try await role
     try await amended
     self.amendment = ReleaseLedger()
-    do { return .read(positions, reports: try await reports) } catch {
-      try Task.checkCancellation()
-      let failure = ClientFailure(error)
-      if failure.missingKeyspace == nil {
-        observer.warn("going on without the machines' reports: \(failure.detail)")
+    var reports = try await asked
+    lacksDeployFiles = positions.allSatisfy(\.lacksDeployFiles)
+    guard isFirst else { return .read(positions, reports: reports) }
+    record.holdsKeys = positions.contains(where: \.holdsKeys)
+    if source == nil, !lacksDeployFiles, let file = try await storedDeployFile(at: positions, reports) {
+      try adopt(file)
+      if !listsAll, options.batches != nil || shipsCommands {
+        reports = try await watcher.reports(listsAll: true)
       }
-      return .read(positions, reports: nil)
     }
+    if shipsCommands, let reports { try checkMachines(in: reports) }
+    return .read(positions, reports: reports)
   }
+
+  // MARK: The deploy file
+
+  private var shipsCommands: Bool { deployFile?.hasCommands == true && !machine.goal.isRollback }
+
+  /// Starts the job again with the file's defaults. The machine has not taken a step yet.
+  private mutating func adopt(_ file: DeployFile) throws(ClientFailure) {
+    let given = options
+    deployFile = file
+    options = given.applying(file, isRollback: machine.goal.isRollback)
+    if let limit = options.exceededLimit { throw ClientFailure(.refused, limit) }
+    let hasChosenSize = given.batchSize != nil || !given.usesDefaultPace
+    if hasChosenSize && options.batchSize != given.batchSize
+      || options.maximumFailures != given.maximumFailures
+    {
+      observer.warn(
+        "the version has `migrate`, so one machine switches at a time, and the first failure ends the release"
+      )
+    }
+    machine = ReleaseMachine(
+      machine.goal, on: machine.target, options, requiresTurns: given.batches != nil, hasReports: true)
+  }
+
+  /// The file of the version to which a promotion or a rollback leads. A rollback falls back on that of the channel.
+  private func storedDeployFile(at positions: [ChannelPosition], _ reports: RolloutStatus?) async throws
+    -> DeployFile?
+  {
+    var trial = machine
+    trial.step(.read(positions, reports: reports))
+    if case .finish = trial.action { return nil }
+    let versions = channels.versions
+    do {
+      if let version = trial.candidate, let file = try await versions.deployFile(of: version) { return file }
+    } catch  where machine.goal.isRollback && !Task.isCancelled {
+      observer.warn("going on without the target's settings: \(ClientFailure(error).detail)")
+    }
+    // The channel's version may be damaged or invalid, and must still be replaced.
+    guard let current = trial.position(of: machine.target).current,
+      let file = try? await versions.deployFile(of: current)
+    else { return nil }
+    guard machine.goal.isRollback || file == DeployFile() else { throw DeployFile.loss(since: current) }
+    return file
+  }
+
+  private func checkMachines(in reports: RolloutStatus) throws(ClientFailure) {
+    let canaries = machine.goal.pushes ? machine.goal.canaries : nil
+    let audience = DeployFileAudience(on: [machine.target, canaries].compactMap(\.self), in: reports)
+    if !options.allowed.contains(.oldMachines), let refusal = audience.refusal { throw refusal }
+    if deployFile?.migrate != nil, let warning = audience.migrationWarning { observer.warn(warning) }
+  }
+
+  // MARK: Pushing and waiting
 
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
@@ -218,6 +283,7 @@ package struct ReleaseDriver {
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {
     let push = scanning.take() ?? beginPush()
+    if lacksDeployFiles { push.review.noteThatNoVersionHasDeployFile() }
     defer { record.findings = push.review.findings }
     let result = try await push.finish(against: baseline)
     let isDryRun = source?.isDryRun == true
@@ -293,6 +359,19 @@ package struct ReleaseDriver {
       }
       throw error
     }
+  }
+}
+
+extension ReleaseMachine {
+  fileprivate init(
+    _ goal: Goal, on channel: VersionTag, _ options: ReleaseOptions, requiresTurns: Bool = true,
+    hasReports: Bool
+  ) {
+    self.init(
+      goal, on: channel, guardsDeletions: !options.deletesAnyway,
+      allowsWithdrawn: options.allowed.contains(.withdrawn), batches: options.batches,
+      requiresTurns: requiresTurns,
+      expectedMachines: options.expectedMachines, hasReports: hasReports)
   }
 }
 

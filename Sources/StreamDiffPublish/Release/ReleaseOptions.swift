@@ -21,6 +21,9 @@ public struct ReleaseOptions: Sendable {
   public var batchSize: BatchSize?
   /// How long each batch must stay healthy. Without `batchSize`, all machines are one batch. A rollback takes no bake.
   public var bake: Duration?
+  /// Whether `batch` and `bake` in the version's `.streamdiffdeploy` are the defaults of `batchSize` and `bake`. A version
+  /// with `migrate` goes to one machine at a time in any case.
+  public var usesDefaultPace: Bool = true
   /// A rollout in batches halts when more machines fail.
   package var maximumFailures: Int = 0
 
@@ -123,11 +126,13 @@ public struct ReleaseSource: Sendable {
     } else {
       let ignored = try PatternFile.ignored(in: path, notify: notify) ?? []
       options.keptBack = IgnoreExceptions.remembered(of: ignored + exclude)
-      // The machines must get the publisher's answer to a hold, even after a pattern such as `.*`.
-      let hasLifts = PathText.exists("\(path)/\(ExcludeFile.holdsFile)")
-      let lifts = hasLifts ? ["\(Exclusions.exceptionMark)/\(ExcludeFile.holdsFile)"] : []
+      // The machines must get their instructions, even after a pattern such as `.*`.
+      let exceptions = Self.instructionFiles.filter { PathText.exists("\(path)/\($0)") }.map {
+        "\(Exclusions.exceptionMark)/\($0)"
+      }
       // No exception overrides a later pattern.
-      options.exclude = ignored + exclude + lifts + [".git"] + OwnDirectories(in: path, cache: cache).patterns
+      options.exclude =
+        ignored + exclude + exceptions + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }
     }
     options.copiesLinks = copiesLinks

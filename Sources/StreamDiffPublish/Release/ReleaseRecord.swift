@@ -37,7 +37,32 @@ package struct ReleaseRecord: Sendable {
   package internal(set) var strandedCanaries: (channel: VersionTag, version: UInt64)?
   package internal(set) var tagShortage: TagShortage?
 
+  /// Whether the keyspace has keys, which no machine can deploy.
+  package internal(set) var holdsKeys: Bool = false
   var isOnServer: Bool = true
+
+  private var steps: [Step] { [canaries, target].compactMap(\.self) }
+
+  /// The output of the commands that have failed on the channels that the job has waited for.
+  package var failedCommands: [(failure: MachineReport.Failure, machines: [String])] {
+    steps.flatMap { $0.outcome?.gate.status.failedCommands ?? [] }
+  }
+
+  /// The version whose migration outlasts a release that has failed, or a rollback.
+  package var lastingMigration: UInt64? {
+    let hasFailed =
+      failure != nil || steps.contains { $0.stage.isHalted || $0.outcome?.gate.verdict ?? .done != .done }
+    return steps.flatMap { step -> [UInt64] in
+      let own = step.stage.version.number
+      let migrated = step.outcome?.gate.status.machines.map(\.held.report.migratedVersion) ?? []
+      let left = step.stage.ended?.candidate?.version ?? step.stage.previous ?? 0
+      return migrated.filter { $0 == own && step.stage.isForward && hasFailed || own < $0 && $0 <= left }
+    }.max()
+  }
+
+  package var migrationWarning: String? {
+    lastingMigration.map { "the database stays migrated: nothing undoes the migration of v\($0)" }
+  }
 
   /// The warnings about one channel's move.
   package func warnings(for stage: ReleaseMachine.Stage) -> [String] {

@@ -77,7 +77,7 @@ extension ReleaseRefusal {
     case .holding(let labels, let name):
       return
         "\(name) already names this content, and machines hold it back, as after a restore (\(Self.names(labels))): "
-        + "publish other content in batches, or leave out --batch and --bake to let them all switch now"
+        + "publish other content in batches, or give --batch all without --bake to let them all switch now"
     case .noTurns(let labels, let name):
       return
         "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "

@@ -10,6 +10,18 @@ struct ReleaseWatcher: Sendable {
   let options: ReleaseOptions
   let observer: any TransferObserver
 
+  /// - Returns: `nil` if the server does not give them. A release goes on without them.
+  func reports(listsAll: Bool) async throws -> RolloutStatus? {
+    do { return try await channels.reports(listsAll: listsAll) } catch {
+      try Task.checkCancellation()
+      let failure = ClientFailure(error)
+      if failure.missingKeyspace == nil {
+        observer.warn("going on without the machines' reports: \(failure.detail)")
+      }
+      return nil
+    }
+  }
+
   /// Waits until the machines run the stage's version. After a halt it only lists them.
   func machines(of stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
     -> KeyspaceRollout.Outcome

@@ -34,9 +34,22 @@ struct ServerChannels: ChannelStore {
 
   /// Reads all channels in one round trip.
   func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
-    let positions = try await versions.positions(of: channels)
-    // The server words why a keyspace has no versions.
-    if !mayBeNew, positions.contains(where: \.hasNoVersions) { _ = try await versions.log() }
+    try await positions(of: channels, mayBeNew: mayBeNew, findsDeployFiles: false)
+  }
+
+  func positions(of channels: [VersionTag], mayBeNew: Bool, findsDeployFiles: Bool) async throws
+    -> [ChannelPosition]
+  {
+    let positions = try await versions.positions(of: channels, findsDeployFiles: findsDeployFiles)
+    guard !mayBeNew, positions.contains(where: \.hasNoVersions) else { return positions }
+    // The server words why a keyspace has no versions, but its remedy is one for files.
+    do { _ = try await versions.log() } catch {
+      guard error.isNotVersioned, let status = try? await client.status(roots: false),
+        status.keyspaces.contains(where: { $0.name == keyspace.description && $0.kind == .plain })
+      else { throw error }
+      throw ClientFailure(
+        error.kind, "keyspace \(keyspace) has no versions; `push --atomic` creates one of its keys")
+    }
     return positions
   }
 

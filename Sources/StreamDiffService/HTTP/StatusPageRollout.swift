@@ -58,6 +58,7 @@ extension StatusPage {
         const number = groups.length ? groups[0].target : tag.version;
         return {
           keyspace, name, number, total: machineCount(groups), stopped: sum(groups.map(each => each.ended)),
+          held: sum(groups.map(each => each.held)),
           move: tag?.version === number ? tag.move : null,
           version: history?.versions.find(each => each.version === number),
           batches: batchesOf(keyspace, fleet.rollouts).find(each => each.channel === name),
@@ -112,7 +113,7 @@ extension StatusPage {
           element("small", shares.filter(each => each.tone !== "ok").map(each => element(`span.${each.tone}`, label(each))))));
     }
 
-    function progress({ number, total, counts, stopped, batches }) {
+    function progress({ number, total, counts, stopped, held, batches }) {
       if (!total) return element("div.progress", element("div.bar"), element("p.muted", "No machine follows this channel."));
       // The states compare machines with the channel, so their bar would shrink while a candidate advances.
       if (isRunning(batches)) {
@@ -122,8 +123,8 @@ extension StatusPage {
         return progressBar(`${count(batches.machines.done)} of ${count(taking)} done`, [...turns, others]);
       }
       const summary = number ? `${count(counts.current)} of ${count(total)} up to date` : counted(total, "machine");
-      const states = Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] - (name === "silent" ? stopped : 0) }));
-      return progressBar(summary, [...states, { tone: "unknown", name: "stopped", number: stopped }]);
+      const states = Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] - ({ silent: stopped, failed: held }[name] ?? 0) }));
+      return progressBar(summary, [...states, { tone: "warning", name: "held", number: held }, { tone: "unknown", name: "stopped", number: stopped }]);
     }
 
     function waysOut(ways) {
@@ -142,11 +143,16 @@ extension StatusPage {
       // A short list keeps its order during a rollout. A long one must not fold its problems away.
       channels.sort((a, b) => (channels.length > limit ? urgency(a) - urgency(b) : 0) || byName(a, b));
       const [shown, button] = fold("channels", channels, limit, "channel");
-      const rows = shown.map(each => element("div.row.channel",
+      const warningsOf = rollouts => rollouts.flatMap(each => each.machine_warnings.map(text => note(`${each.keyspace}: ${text}.`)));
+      const lastRow = keyspace => shown.findLast(each => each.keyspace === keyspace);
+      const rows = shown.flatMap(each => [element("div.row.channel",
         element("div", clipped("b.name", each.keyspace), each.name === null ? element("small", "newest version") : clipped("span.tag", each.name)),
-        release(each, fleet.time), progress(each), waysOut(each.waysOut)));
-      const warnings = [...new Set(fleet.rollouts.flatMap(each => each.warnings))].map(each => note(`${capitalized(each)}.`));
-      return Object.assign(element("section", rows, button, warnings), { id: "channels" });
+        release(each, fleet.time), progress(each), waysOut(each.waysOut)),
+        ...warningsOf(fleet.rollouts.filter(({ keyspace }) => lastRow(keyspace) === each))]);
+      const folded = warningsOf(fleet.rollouts.filter(({ keyspace }) => !lastRow(keyspace)));
+      // The other warnings concern the members, and every keyspace repeats them.
+      const general = new Set(fleet.rollouts.flatMap(each => each.warnings.filter(text => !each.machine_warnings.includes(text))));
+      return Object.assign(element("section", rows, button, folded, [...general].map(each => note(`${capitalized(each)}.`))), { id: "channels" });
     }
 
     function mirrorList({ rollouts }) {
@@ -171,7 +177,7 @@ extension StatusPage {
       const failed = ({ stage, version, message }) => {
         // The message about a failed command usually names the command and the version.
         if (message.includes(`--${stage}`)) return message;
-        const what = { pull: "Download failed", held: "Held back", health: "Unhealthy" }[stage] ?? `--${stage} failed`;
+        const what = { pull: "Download failed", held: "Held back", health: "Unhealthy", migrate: "Migration failed" }[stage] ?? `--${stage} failed`;
         return `${what}${version ? ` (v${version})` : ""}: ${message}`;
       };
       const delay = () => {
@@ -209,7 +215,7 @@ extension StatusPage {
       const [shown, button] = fold(list, machines, limit, "machine");
       const runs = each => each.version ? ` · runs v${each.version}${each.other_content ? " (other content)" : ""}` : "";
       const state = each => {
-        if (each.problem === "stalled") return badge("warning", "stalled");
+        if (["stalled", "held"].includes(each.problem)) return badge("warning", each.problem);
         return each.ended ? badge("unknown", "stopped") : badge(STATES[each.state], each.state);
       };
       const rows = shown.map(each => element("div.row.machine",

@@ -19,10 +19,12 @@ struct ChannelStatusOutput {
 
   private var keyspace: KeyspaceName { selection.keyspace }
   private var name: String { selection.name }
+  private var commands: FailedCommandOutput { FailedCommandOutput(failures: overview.failedCommands) }
 
   var lines: [String] {
     let sections: [[String]] = [
-      [headline] + contentLines, channelLines, overview.status.batchLines, attentionLines, otherLines,
+      [headline] + contentLines, channelLines, overview.status.batchLines, attentionLines, commands.lines,
+      otherLines,
       overview.verdict.mirrorLines,
       moveLines, stepLines,
     ]
@@ -34,7 +36,7 @@ struct ChannelStatusOutput {
       ("keyspace", .string("\(keyspace)")), ("channels", .array(overview.channels.map(\.json))),
       ("moves", .array(overview.latestMoves.map(\.json))), ("unread_tags", .number(unreadTags)),
       ("rollout", overview.status.json(of: keyspace)), connection.json(for: overview.waysOut, in: keyspace),
-      ("verdict", .object(overview.verdict.fields)),
+      ("verdict", .object(overview.verdict.fields)), commands.member,
       ("bytes", content.map { .number($0.bytes) } ?? .null),
       ("changed", lastChange.map { .string(readable(timestamp: $0)) } ?? .null),
     ])

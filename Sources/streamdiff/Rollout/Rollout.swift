@@ -65,7 +65,10 @@ struct Rollout: AsyncParsableCommand {
         let status: RolloutStatus = try await connection.withClient { [query] in
           try await $0.rollout(of: keyspace.name).status(query)
         }
-        if server.json { return Output.print(status.json(of: keyspace.name).text) }
+        if server.json {
+          let commands = FailedCommandOutput(failures: status.failedCommands).member
+          return Output.print(JSON.object(status.fields(of: keyspace.name) + [commands]).text)
+        }
         Output.print(status.lines(of: keyspace.name, channel: channel).joined(separator: "\n"))
         status.channelHint(for: keyspace.name, on: connection).map(Output.complain)
       } catch {

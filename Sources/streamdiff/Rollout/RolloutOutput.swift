@@ -20,7 +20,7 @@ extension RolloutStatus {
     lines += [""] + groupLines(on: STDOUT_FILENO)
     if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
-    return lines
+    return lines + FailedCommandOutput(failures: failedCommands).lines
   }
 
   var statesText: String { counts.text(ended: ended) }
@@ -70,7 +70,8 @@ extension RolloutStatus {
   }
 
   private func stateText(of machine: Machine) -> String {
-    machine.state == .silent && machine.held.report.hasEnded ? "stopped" : machine.state.rawValue
+    if machine.isHeld { return "held" }
+    return machine.state == .silent && machine.held.report.hasEnded ? "stopped" : machine.state.rawValue
   }
 
   private func table(_ rows: [[String]], right: Set<Int> = [], minor: Set<Int> = [], on descriptor: Int32)
@@ -88,8 +89,10 @@ extension RolloutStatus.Counts {
   fileprivate func text(ended: Int) -> String {
     var counts = self
     counts[.silent] -= ended
+    counts[.failed] -= held
     let states = RolloutStatus.State.allCases.filter { counts[$0] > 0 }.map { "\(counts[$0]) \($0)" }
-    return (states + (ended > 0 ? ["\(ended) stopped"] : [])).joined(separator: ", ")
+    return ((held > 0 ? ["\(held) held"] : []) + states + (ended > 0 ? ["\(ended) stopped"] : [])).joined(
+      separator: ", ")
   }
 }
 

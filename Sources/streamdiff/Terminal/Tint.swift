@@ -32,7 +32,7 @@ extension Tint {
   init?(state: String) {
     switch state.prefix(while: { $0 != ":" }) {
     case "current", "ok", "leader", "follower", "open", "valid": self = .good
-    case "behind", "silent", "warning", "needs a copy", "closed": self = .warning
+    case "behind", "held", "silent", "warning", "needs a copy", "closed": self = .warning
     case "failed", "critical", "no answer", "not serving", "full", "expired", "revoked": self = .bad
     default: return nil
     }

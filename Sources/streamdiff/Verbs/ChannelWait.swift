@@ -29,9 +29,11 @@ struct ChannelWait {
   }
 
   /// Prints one line with `headline`, the count of machines and `closing`. What needs attention goes to standard error.
-  func print(_ headline: String, closing: String? = nil) {
+  func print(_ headline: String, closing: String? = nil, holdsKeys: Bool) {
     guard !step.stage.isHalted else { return printHalt() }
     if !connection.json {
+      // No machine can deploy keys, so the lack of machines needs no advice.
+      let count = holdsKeys && outcome?.gate.status.machines.isEmpty == true ? nil : count
       Output.print([headline, count, closing].compactMap(\.self).joined(separator: ". "))
     }
     if case .failure(let failure) = result, !Task.isCancelled {
@@ -85,7 +87,10 @@ struct ChannelWait {
       Output.complain("\(heading):")
       for line in outcome.table(of: machines, total: machines.count) { Output.note(line + "\n") }
     }
-    list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
+    let held = gate.failures.filter(\.isHeld)
+    let failed = gate.failures.filter { !$0.isHeld }
+    list(failed, under: "\(version) has failed on \(machineCount(failed.count))")
+    list(held, under: "\(version) is held back on \(machineCount(held.count))")
     if gate.required < gate.rules.minimum {
       Output.complain(
         "expected \(machineCount(gate.rules.minimum)), but \(target.channel) has \(gate.required)")

@@ -13,7 +13,8 @@ struct Promote: ReleaseCommand {
         streamdiff promote site:staging canary
 
       Every machine of FROM must run the version, and there must be at least one; otherwise the exit code is 1. It is 5 if \
-      the version is older than that of TO, was withdrawn from TO, or would delete more than half of its files.
+      the version is older than that of TO, was withdrawn from TO, or would delete more than half of its files. The version's \
+      .streamdiffdeploy applies as for `publish`. --allow takes withdrawn and old-machines.
 
       With --repo, machines send no reports, so check those of FROM yourself.
 
@@ -36,7 +37,7 @@ struct Promote: ReleaseCommand {
   @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
   @OptionGroup var waiting: WaitOptions
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway: Bool = false
-  @OptionGroup var withdrawn: WithdrawnOption
+  @OptionGroup var allowed: AllowOptions
   @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
@@ -51,7 +52,7 @@ struct Promote: ReleaseCommand {
   func run() async throws {
     var options = try waiting.options(
       message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
-    options.allowed = withdrawn.allowed
+    options.allowed = try allowed.dangers(among: [.withdrawn, .oldMachines])
     try await release(.promote(from: source.channel, approved: ifVersion), options)
   }
 

@@ -17,6 +17,10 @@ struct Publish: ReleaseCommand {
       fails, falls silent or times out. The channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
       last, and a failure takes the machines back. The server goes on if you end the command.
 
+      In SOURCE/.streamdiffdeploy, `batch` and `bake` are the defaults of these flags, and --batch all ignores both. With \
+      `migrate`, one machine switches at a time, and the first failure ends the release, whatever the flags say. If that \
+      file is invalid, or only the channel's version has it, the exit code is 5; an empty file removes its settings.
+
       A SOURCE that holds a token, this command's key or the key of its CA is refused with exit code 5, and so is one that \
       would delete more than half of the files. So are these dangers, unless --allow names them:
         secrets         a new .env, private key or similar file
@@ -33,6 +37,7 @@ struct Publish: ReleaseCommand {
         links           a new link that leads nowhere on the machines
         databases       a SQLite database with changes in its log
         open-files      a file that is open for writing
+        old-machines    commands that a machine of 0.10.0 would ignore
 
       The line !PATH in .streamdiffignore accepts one secret, or one file that was kept back.
 
@@ -40,7 +45,7 @@ struct Publish: ReleaseCommand {
       is 5. `streamdiff push --help-hidden` describes patterns and patches.
 
       With --repo, the first version creates the repository. Its machines send no reports, so the command does not wait for \
-      them, and refuses --via, --batch, --bake and --expect.
+      them, and refuses --via, --batch, --bake and --expect. It ignores `batch` and `bake` in the file.
 
       \(Exit.table)
       """)
@@ -98,11 +103,13 @@ struct Publish: ReleaseCommand {
   }
 
   func run() async throws {
-    var options = try waiting.options(
-      message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
-    options.allowed = try allowed.dangers(among: Danger.ofRelease)
     var files = ReleaseSource(source, exclude: try exclusions.patterns())
     files.copiesLinks = copyLinks
+    // The release refuses an invalid file.
+    var options = try waiting.options(
+      message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake,
+      file: try? files.deployFile())
+    options.allowed = try allowed.dangers(among: Danger.ofRelease)
     files.isArchive = archive
     files.base = base
     if keepBase { files.baseKeeping = .always }

@@ -19,17 +19,22 @@ struct WaitOptions: ParsableArguments {
     if let expect, expect < 0 { throw ValidationError("--expect takes a number of machines") }
   }
 
-  func options(message: String?, deletesAnyway: Bool = false, batches: BatchOptions, bake: TimeSpan? = nil)
+  /// - Parameter file: that of the source, whose batches also give a meaning to the other flags.
+  func options(
+    message: String?, deletesAnyway: Bool = false, batches: BatchOptions, bake: TimeSpan? = nil,
+    file: DeployFile? = nil
+  )
     throws(ValidationError) -> ReleaseOptions
   {
     var options = ReleaseOptions(message: message, waits: !noWait)
     options.timeout = timeout?.duration ?? options.timeout
-    options.batchSize = batches.batch
+    if case .size(let size)? = batches.batch { options.batchSize = size }
+    options.usesDefaultPace = batches.batch != .all
     options.bake = bake?.duration
     options.maximumFailures = Int(batches.maxFailures ?? 0)
     options.expectedMachines = expect ?? 0
     options.deletesAnyway = deletesAnyway
-    if options.batches == nil {
+    if options.applying(file ?? DeployFile()).batches == nil {
       if batches.maxFailures != nil { throw ValidationError("--max-failures needs --batch") }
       if noWait, timeout != nil { throw ValidationError("--timeout has no effect with --no-wait") }
     }

@@ -70,7 +70,7 @@ struct ReleaseOutput: Sendable {
   private func print(
     _ step: ReleaseRecord.Step, of record: ReleaseRecord, headline: String, closing: String? = nil
   ) {
-    wait(of: step).print(headline, closing: closing)
+    wait(of: step).print(headline, closing: closing, holdsKeys: record.holdsKeys)
     if createsChannel(step.stage) { Output.complain("created the channel \(step.stage.channel)") }
     for warning in record.warnings(for: step.stage) { Output.complain("warning: \(warning)") }
   }
@@ -166,6 +166,10 @@ struct ReleaseOutput: Sendable {
   }
 
   private func printNextSteps(after record: ReleaseRecord) {
+    if !connection.json {
+      for line in FailedCommandOutput(failures: record.failedCommands).lines { Output.note(line + "\n") }
+    }
+    if let warning = record.migrationWarning { Output.complain(warning) }
     if let (channel, number) = record.strandedCanaries {
       Output.complain(
         "\(channel) still names v\(number), and each canary that has started it goes on serving it")
@@ -258,6 +262,8 @@ struct ReleaseOutput: Sendable {
     let rollout = (record.target ?? record.canaries)?.stage.rollout
     members.append(("batches", rollout.map { .object($0.members) } ?? .null))
     members.append(connection.json(for: record.waysOut, in: target.keyspace))
+    members.append(FailedCommandOutput(failures: record.failedCommands).member)
+    members.append(("lasting_migration", record.lastingMigration.map { .number($0) } ?? .null))
     guard let step = record.target else { return .object(members) }
     if case .rollback = goal {
       let skipped = step.stage.rollback.map { $0.skippedAsFailed + $0.skippedAsEqual } ?? []

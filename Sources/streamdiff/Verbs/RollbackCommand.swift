@@ -16,8 +16,9 @@ struct RollbackCommand: ReleaseCommand {
       The exit code is 1 if a connected machine fails, falls silent or times out. A second rollback in a row exits with 5, \
       because it would deploy the version that the first one has withdrawn.
 
-      During a release in batches, it drops the new version, and the channel stays where it is. During a rollback in batches, \
-      it lets all machines switch at once.
+      The default of --batch is `batch` in the .streamdiffdeploy of the version to go to, or of the present one if that has no \
+      such file. During a release in batches, it drops the new version, and the channel stays where it is. During a rollback in \
+      batches, --batch all lets all machines switch at once, and so does a rollback without a default.
 
       With --repo, machines send no reports, so it goes to the previous version, and does not wait.
 

@@ -70,6 +70,9 @@ enum MessageSamples {
     report.channel = "stable"
     report.running = MachineReport.Content(version: 1, root: digest)
     report.failure = MachineReport.Failure(.exec, at: report.running, message: "exit 1")
+    report.failure?.output = "Traceback\nno such table"
+    report.deployFile = .obeyed
+    report.migratedVersion = 1
     report.interval = .seconds(300)
     report.download = .init(version: 2, receivedBytes: 10, contentBytes: 20)
     report.certificate = .init(time: 1_800_000_000, isNear: true)
@@ -84,6 +87,7 @@ enum MessageSamples {
     let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()
     page.reports = [HeldReport(report, from: ReporterIdentity(name: "fleet", key: digest), age: .seconds(3))]
+    page.reports[0].failedCommand = report.failure
     var query: RolloutQuery = RolloutQuery()
     query.channel = "stable"
     query.awaited = report.running

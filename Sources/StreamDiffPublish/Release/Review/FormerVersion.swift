@@ -21,9 +21,16 @@ struct FormerVersion {
     let name = WalkSurvey.ignoreFile
     guard let record = try await records(of: [name])[name],
       record.content != source.record(of: name)?.content,
-      let bytes = try await content(of: name, record, limit: ExcludeFile.maximumBytes)
+      let bytes = try await versions.versions.content(
+        of: name, record, in: version, limit: ExcludeFile.maximumBytes)
     else { return [] }
     return (try? ExcludeFile.patterns(in: bytes)) ?? []
+  }
+
+  /// Whether the source lacks the version's deploy file, unless that is empty.
+  func hasLostDeployFile() async throws -> Bool {
+    guard !version.isUnusable, source.record(of: DeployFile.path) == nil else { return false }
+    return try await records(of: [DeployFile.path])[DeployFile.path]?.size ?? 0 > 0
   }
 
   func facts(about facts: SourceFacts, allowing allowed: Set<Danger>) async throws -> FormerFacts {
@@ -78,15 +85,9 @@ struct FormerVersion {
 
   private func isSecret(_ record: DirectoryRecord, at path: [UInt8]) async throws -> Bool {
     if SecretFile.sign(of: path, size: record.size) == .name { return true }
-    let bytes = try await content(of: path, record, limit: SecretFile.maximumBytes)
+    let bytes = try await versions.versions.content(
+      of: path, record, in: version, limit: SecretFile.maximumBytes)
     return bytes.map { SecretFile.holdsSecret($0, at: path) } ?? false
-  }
-
-  /// - Returns: `nil` for anything but a file of at most `limit` bytes.
-  private func content(of path: [UInt8], _ record: DirectoryRecord, limit: Int) async throws -> [UInt8]? {
-    guard case .file(0, let size, let pieces) = record.content, size <= limit else { return nil }
-    let keys = pieces.map { DirectoryKey.piece(path, $0.digest) }
-    return Array(try await versions.versions.values(of: keys, in: version).joined())
   }
 
   /// Takes the records from the base of the patch if that is a copy of the version, and otherwise from the early answers.

@@ -7,6 +7,7 @@ final class SourceReview: PushReviewer {
     /// What the latest walk has shown.
     var facts: SourceFacts?
     var findings: [ReleaseFinding] = []
+    var lacksDeployFiles: Bool = false
   }
 
   private let allowed: Set<Danger>
@@ -21,6 +22,9 @@ final class SourceReview: PushReviewer {
   }
 
   var findings: [ReleaseFinding] { state.withLock(\.findings) }
+
+  /// Spares the review the question whether the source has lost its deploy file.
+  func noteThatNoVersionHasDeployFile() { state.withLock { $0.lacksDeployFiles = true } }
 
   /// Also asks for the records that the review will need.
   func survey(_ found: [FoundEntry], in location: TreeLocation, _ options: PushOptions) throws -> Bool {
@@ -51,7 +55,12 @@ final class SourceReview: PushReviewer {
     if let version = baseline.reviewed, version.root != source.tree.root {
       let reader = FormerVersion(
         version: version, source: source, attempt: attempt, versions: versions, early: early)
-      do { former = try await Self.read(reader, for: &facts, allowing: allowed) } catch {
+      do {
+        if !baseline.losesNoFile, !state.withLock(\.lacksDeployFiles), try await reader.hasLostDeployFile() {
+          return DeployFile.loss(since: version)
+        }
+        former = try await Self.read(reader, for: &facts, allowing: allowed)
+      } catch {
         let failure = ClientFailure(error)
         // A release must be able to replace a damaged version.
         guard !Task.isCancelled, failure.reason == nil, failure.kind != .unreachable else { throw error }

@@ -39,8 +39,11 @@ final class RolloutCache: Sendable {
         .object([("channel", channel.isEmpty ? .null : .string(channel)), list(ways)])
       }
       let verdict: JSON = .object(fleet.verdict.fields + [list(fleet.verdict.waysOut)])
+      let warnings: JSON = .array(fleet.status.machineWarnings.map(JSON.string))
       return .object(
-        fleet.status.fields(of: fleet.keyspace) + [("channels", .array(channels)), ("verdict", verdict)])
+        fleet.status.fields(of: fleet.keyspace) + [
+          ("channels", .array(channels)), ("verdict", verdict), ("machine_warnings", warnings),
+        ])
     }
   }
 

@@ -107,7 +107,8 @@ private func haltedReturn() -> BatchRollout {
     #expect(kinds(status([onCandidate], [rollout(.advancing)])) == [])
     #expect(kinds(status([onCandidate], [rollout(.returning, .rollback)])) == [])
     #expect(kinds(status([machine()], [rollout(.dropped, .rollback)])) == [])
-    #expect(kinds(status([machine()], [rollout(.dropped, .failed)])) == [.halted])
+    #expect(kinds(status([machine()], [rollout(.returning, .failed)])) == [.halted])
+    #expect(kinds(status([onCandidate], [rollout(.dropped, .failed)])) == [.halted, .droppedVersion])
     #expect(kinds(status([onCandidate], [rollout(.dropped, .rollback)])) == [.droppedVersion])
     #expect(kinds(status([onCandidate], [haltedReturn()])) == [.halted, .droppedVersion])
 
@@ -115,6 +116,25 @@ private func haltedReturn() -> BatchRollout {
     sick.report.isHealthy = false
     let verdict = FleetVerdict(status([sick], [haltedReturn()]))
     #expect(verdict.problems.map(\.kind) == [.halted, .unhealthy, .droppedVersion] && verdict.machines == 1)
+  }
+
+  @Test("a failed release needs nobody once all machines are healthy on the channel's version")
+  func recovery() {
+    let dropped = [rollout(.dropped, .failed)]
+    let returned = machine { $0.report.failure = failure(.exec, at: 3) }
+    let sick = machine("sick") { $0.report.isHealthy = false }
+    let canary = machine("canary") { ($0.report.channel, $0.report.isHealthy) = ("canary", false) }
+    #expect(kinds(status([returned], dropped)) == [])
+    #expect(kinds(status([returned, sick], dropped)) == [.halted, .unhealthy])
+    #expect(kinds(status([returned, canary], dropped)) == [.unhealthy])
+  }
+
+  @Test("held machines are counted among the failed ones, and on their own")
+  func held() {
+    let held = machine("held") { ($0.report.running, $0.report.failure) = (onV1, failure(.held)) }
+    let fleet = status([held, machine { $0.report.failure = failure(.exec) }])
+    #expect(fleet.counts[.failed] == 2 && fleet.counts.held == 1)
+    #expect(fleet.groups.map(\.counts.held) == [0, 1] && fleet.machines.map(\.isHeld) == [true, false])
   }
 
   @Test("the list is incomplete if reports are out of reach, but not because a member has just started")
