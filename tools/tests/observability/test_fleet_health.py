@@ -116,12 +116,20 @@ def test_every_view_agrees_from_a_good_rollout_to_a_dead_mirror(browser, server,
 
             views.step()
             fleet.publish("bad", "--batch=1", code=1)
-            assert "streamdiff publish SOURCE site:stable" in views.agree("halted", "the rollout of v3 has failed")
+            wait_until(lambda: len(views.news()) >= 2, 60, "the events of the drop")
             assert [each["event"] for each in views.news()][:2] == ["rollout", "drop"] and batches()["halt"]
+            views.agree(None, "machines are up to date", is_announced=False)
 
+            (tmp_path / "sick-a").touch()
+            wait_until(
+                lambda: "the rollout of v3 has failed" in command("health", "site", code=None).stdout, 60, "the cause"
+            )
+            fleet.publish("two", "--no-wait")
+            views.agree("unhealthy", "1 machine is unhealthy")
             views.step()
             first.kill()
-            views.agree("halted", "the rollout of v3 has failed")
+            views.agree("unhealthy", "1 machine is unhealthy")
+            (tmp_path / "sick-a").unlink()
             alarms = next(each for each in dashboard_panels() if each["title"] == "Alarms")["targets"][0]["expr"]
             wait_until(lambda: values("sum(streamdiff_alarms)") == [2] and values(alarms) == [1], 60, "one alarm")
             fleet.publish("three", "--batch=1")
@@ -181,7 +189,7 @@ def test_health_names_a_remedy_that_works_and_the_other_codes_stay(tmp_path, mon
 
 
 @pytest.mark.parametrize("flags", [[], ["--batch=1", "--bake=1s"], ["--via=canary", "--batch=1"]])
-def test_a_release_of_the_good_content_ends_the_alarm_of_a_dropped_candidate(tmp_path, monkeypatch, flags):
+def test_a_dropped_candidate_needs_nobody_and_the_good_content_clears_its_record(tmp_path, monkeypatch, flags):
     with Server(tmp_path / "data") as server, BatchFleet(tmp_path) as fleet:
         monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
         fleet.publish("one")
@@ -189,10 +197,11 @@ def test_a_release_of_the_good_content_ends_the_alarm_of_a_dropped_candidate(tmp
         fleet.add("scout", channel="canary")
         machines = fleet.add("web-1", "web-2")
         fleet.publish("bad", "--batch=1", code=1)
-        assert "the rollout of v2 has failed" in command("health", "site", code=1).stdout
+        assert command("health", "site").stdout.startswith("site is healthy: 3 machines (3 current)")
+        assert "To go forward with a fix: streamdiff publish SOURCE site:stable" in command("status", "site").stdout
         starts = fleet.starts()
         fleet.publish("one", *flags)
-        assert command("health", "site").stdout.startswith("site is healthy: 3 machines (3 current)")
+        assert batches() is None
         assert fleet.starts() == starts, "equal content restarts no service"
 
         machines["web-1"].process.terminate()

@@ -198,13 +198,35 @@ def test_a_rollout_shows_its_batch_its_bake_and_why_it_has_halted(browser, tmp_p
             machine.mark("sick-2")
             expect(batches).to_contain_text(f"v2 failed on {MARKUP}")
             expect(batches).to_have_text(re.compile("health check.*the channel has not moved"))
-            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 has failed on default:stable.")
+            expect(batches.locator(".badge")).to_have_text("dropped")
+            expect(page.locator("h1.ok")).to_contain_text("1 machine is up to date")
             assert page.locator("img").count() == 0
             assert_fits_a_phone(page)
             machine.deploy(3)
             expect(batches).to_have_count(0)
             machine.mark("sick-3")
             expect(page.locator(".reason")).to_contain_text("Unhealthy (v3)")
+            assert problems == []
+
+
+def test_a_held_machine_and_its_warning_appear_under_their_keyspace(browser, tmp_path, all_stubs):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, connect(server) as channel:
+        for name in ("blog", "shop"):
+            run("publish", write_tree(tmp_path / name, {"page": b"1"}), name, server=server)
+        send = reporter(channel)
+        hold = {"stage": "HELD", "message": "a database", "content": {"version": 1}}
+        send("web", "blog", channel="stable", failure=hold, warnings=[{"paths": ["notes.txt"]}]).result()
+        send("till", "shop", channel="stable").result()
+        for words in (["status", "blog"], ["rollout", "status", "--in=blog"]):
+            text = run(*words, server=server).stdout
+            assert "1 machine (1 held)" in text and re.search(r"^web +held ", text, re.M) and "failed" not in text
+        listed = json.loads(run("rollout", "status", "--in=blog", "--json", server=server).stdout)
+        assert (listed["held"], listed["counts"]["failed"], listed["machines"][0]["state"]) == (1, 1, "failed")
+        with opened(browser, server) as (page, problems):
+            expect(page.locator("#attention .badge")).to_have_text(["held"])
+            expect(page.locator(".channel").first.locator(".legend > *")).to_have_text(["0 of 1 up to date", "1 held"])
+            rows = [re.compile(each) for each in ("^blogstable", "^blog: .* on web: notes.txt", "^shopstable")]
+            expect(page.locator("#channels > .row")).to_contain_text(rows)
             assert problems == []
 
 
