@@ -82,7 +82,11 @@ struct PullRunner: Sendable {
     {
       Output.complain(note)
     }
-    defer { DeploymentOutput.complain(about: result.deployed, hasHealth: deployment?.health != nil) }
+    defer {
+      DeploymentOutput.complain(
+        about: result.deployed,
+        hasHealth: deployment?.flags.health != nil || deployment?.obeysDeployFile == true)
+    }
     if connection.json {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []
       if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }

@@ -479,13 +479,19 @@ def unit_package(*tests: str, has_machines: bool = False) -> dict[str, str]:
         settings = '[.enableUpcomingFeature("InternalImportsByDefault")]'
         targets.append(f'.target(name: "StreamDiff{name}", dependencies: ["{lower}"], swiftSettings: {settings}),')
         modules.append(f"StreamDiff{name}")
-    targets += [f'.testTarget(name: "{name}", dependencies: {json.dumps(["CoreSupport", *modules])}),' for name in tests]
+    targets += [
+        f'.testTarget(name: "{name}", dependencies: {json.dumps(["CoreSupport", *modules])}),' for name in tests
+    ]
     return {"Package.swift": UNIT_PACKAGE.replace("TARGETS", "\n    ".join(targets))}
 
 
 UNIT_SOURCES = [CORE, SUPPORT]
 UNIT_SOURCES += [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CInet", "CISAL", "CCrypto", "CIPSecMB")]
-MACHINE_SOURCES = [*UNIT_SOURCES, *MACHINES, *(f"Sources/StreamDiff{name}/Exports.swift" for name in ("Deploy", "Publish"))]
+MACHINE_SOURCES = [
+    *UNIT_SOURCES,
+    *MACHINES,
+    *(f"Sources/StreamDiff{name}/Exports.swift" for name in ("Deploy", "Publish")),
+]
 
 
 class UnitTests(Simulation):
@@ -653,7 +659,7 @@ DEPLOYMENT_RULES = [
     ("a failed version stays live", "Activation", "noteFailedStart()\n    return execFailed(reason, mayGoBack: true", "noteFailedStart()\n    return execFailed(reason, mayGoBack: false"),
     ("an ended command causes a rollback", "DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
     ("a failed version is tried again", "DeploymentMachine", "guard rejection.content != content", "guard true"),
-    ("the tag is not confirmed", "DeploymentMachine", "settings.source != .newest || delay.isEarly ? .confirm : .switchTree", ".switchTree"),
+    ("the tag is not confirmed", "DeploymentMachine", "settings.source != .newest || delay.isEarly ? .confirm : switching", "switching"),
     ("a fix hides a withdrawal", "TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
     ("a full disk ends the way back", "Activation", "case (.link, .failed): return .goBack(.keptTree)", ""),
     ("a full disk hides a kept tree", "BuildFallback", "return .reuseKeptTree", "return .freeSpace"),
@@ -724,8 +730,7 @@ ROUTE_RULES = [
 
 class RouteTests(UnitTests):
     mutations = [
-        (f"routes: {name}", rule_file(file), line, broken, f"{file}Tests")
-        for name, file, line, broken in ROUTE_RULES
+        (f"routes: {name}", rule_file(file), line, broken, f"{file}Tests") for name, file, line, broken in ROUTE_RULES
     ]
     generated = unit_package("CoreTests", "FilesTests", has_machines=True)
     copied = [*MACHINE_SOURCES, "Tests/CoreTests/Protocol/Transfer", "Tests/FilesTests/Machines"]

@@ -15,6 +15,7 @@ struct ExpendableFiles: Sendable {
   private let local: LocalPaths
   private let caches: Set<[UInt8]>
   private let databases: Set<[UInt8]>
+  private let levelDBs: Set<[UInt8]>
 
   /// Finds the caches and their databases at once, because a removal may take a tag or a journal first.
   /// - Parameters:
@@ -23,21 +24,26 @@ struct ExpendableFiles: Sendable {
   init(among added: [[UInt8]], in tree: RootedDirectory, shipped: Set<[UInt8]>, _ local: LocalPaths) {
     self.local = local
     let directories = Set(added.map { DirectoryKey.isDirectory($0) ? $0 : BytePath($0).parent })
-    let caches = directories.filter { Self.isCache($0, in: tree, shipped: shipped) }
-    let locks = caches.isEmpty ? [:] : FileLock.all()
+    let caches = directories.filter { Self.isCache($0, in: tree, shipped: shipped, local) }
+    let cached = added.filter { caches.contains(BytePath($0).parent) || local.isDeclaredCache($0) }
+    let locks = cached.isEmpty ? [:] : FileLock.all()
     self.caches = caches
-    databases = Set(
-      added.filter { caches.contains(BytePath($0).parent) && FilesInUse.holdsDatabase($0, in: tree, locks) })
+    levelDBs = Set(cached.map { BytePath($0).parent }).filter { FilesInUse.isLevelDB($0, in: tree) }
+    // A pattern may match a journal, and not its database.
+    let files = Set(cached.map { FileNaming.database(ofJournal: $0) ?? $0 })
+    databases = files.filter { FilesInUse.holdsDatabase($0, in: tree, locks) }
   }
 
-  static func isCache(_ directory: [UInt8], in tree: RootedDirectory, shipped: Set<[UInt8]>) -> Bool {
+  static func isCache(
+    _ directory: [UInt8], in tree: RootedDirectory, shipped: Set<[UInt8]>, _ local: LocalPaths
+  ) -> Bool {
     guard !directory.isEmpty else { return false }
     let isInCache = (BytePath(directory).parents + [directory]).enumerated().contains { depth, each in
       let name = Array(each.dropFirst(BytePath(each).parent.count))
       return cacheNames.contains(name) && (depth < 2 || shipped.contains(each))
         || hasTag(each, in: tree)
     }
-    return isInCache && !FilesInUse.isLevelDB(directory, in: tree)
+    return (isInCache || local.isDeclaredCache(directory)) && !FilesInUse.isLevelDB(directory, in: tree)
   }
 
   private static func hasTag(_ directory: [UInt8], in tree: RootedDirectory) -> Bool {
@@ -53,7 +59,9 @@ struct ExpendableFiles: Sendable {
   /// - Parameter isAdded: whether the version lacks the path.
   func contains(_ path: [UInt8], _ status: stat, isAdded: Bool, in tree: RootedDirectory) -> Bool {
     if PythonCache.contains(path) || isAdded && local.discards(path) { return true }
-    let isCached = isAdded && caches.contains(status.isDirectory ? path : BytePath(path).parent)
+    let directory = status.isDirectory ? path : BytePath(path).parent
+    let isDeclared = !status.isDirectory && local.isDeclaredCache(path) && !levelDBs.contains(directory)
+    let isCached = isAdded && (caches.contains(directory) || isDeclared)
     switch status.st_mode & S_IFMT {
     case S_IFREG:
       if TemporaryName.matches(BytePath(path).name) { return true }

@@ -118,7 +118,7 @@ struct Leftovers: Sendable {
   /// Whether a switch must take the entries of an added directory one by one: some stay behind, or the next tree has its own.
   private func isMerged(_ directory: [UInt8], of root: RootedDirectory, into next: RootedDirectory?) -> Bool {
     let caches = BytePath(directory).parent.isEmpty ? ExpendableFiles.cacheNames : []
-    return ExpendableFiles.isCache(directory, in: root, shipped: directories)
+    return ExpendableFiles.isCache(directory, in: root, shipped: directories, local)
       || caches.contains { (try? root.status(of: directory + $0))?.isDirectory == true }
       || local.hasDisposablePath(in: directory, of: root)
       || (try? next?.names(in: directory))?.isEmpty == false

@@ -9,6 +9,8 @@ package struct LocalPaths: Sendable {
     let path: [UInt8]
     /// Whether a pull creates it. It leaves a file to the application.
     let isDirectory: Bool
+    /// Whether a deploy file shares it, and no flag.
+    var isOfVersion: Bool = false
 
     init(_ text: String) throws(FileError) {
       do { path = try DeployFile.sharedPath(text) } catch { throw FileError(.refused, "--shared \(error)") }
@@ -41,10 +43,17 @@ package struct LocalPaths: Sendable {
   /// The disposable patterns as relative paths.
   private let disposablePaths: [[UInt8]]
   private let all: Exclusions
+  /// The `disposable` patterns of a deploy file.
+  private let caches: Exclusions
+  private let cachePaths: [[UInt8]]
 
-  package init(excluded: [String], disposable: [String], shared: [String]) throws {
+  package init(excluded: [String], disposable: [String], shared: [String], file: DeployFile = DeployFile())
+    throws
+  {
     var seen: Set<[UInt8]> = []
-    let shared: [Shared] = try shared.map(Shared.init).filter { seen.insert($0.path).inserted }
+    var added = try file.shared.map(Shared.init)
+    for index in added.indices { added[index].isOfVersion = true }
+    let shared: [Shared] = try (shared.map(Shared.init) + added).filter { seen.insert($0.path).inserted }
     for inner in shared {
       guard let outer = shared.first(where: { inner.parents.contains($0.path + [UInt8(ascii: "/")]) }) else {
         continue
@@ -62,6 +71,8 @@ package struct LocalPaths: Sendable {
     discardsAll = particular.count < disposable.count
     (self.excluded, self.disposable) = (try Exclusions(excluded), try Exclusions(particular))
     disposablePaths = self.disposable.texts.map { Array($0.utf8.drop { $0 == UInt8(ascii: "/") }) }
+    caches = try Exclusions(file.disposable)
+    cachePaths = caches.texts.map { Array($0.utf8.drop { $0 == UInt8(ascii: "/") }) }
     all = try Exclusions(patterns)
   }
 
@@ -75,11 +86,15 @@ package struct LocalPaths: Sendable {
   /// Whether `--disposable` gives up an entry, provided that the version lacks it.
   func discards(_ path: [UInt8]) -> Bool { isDisposable(path) || discardsAll && !contains(path) }
 
+  /// Whether a deploy file declares an entry a cache. Unlike `--disposable`, it covers no database and no excluded file.
+  func isDeclaredCache(_ path: [UInt8]) -> Bool { caches.contains(path) && !contains(path) }
+
   /// Whether a disposable pattern spells out a path in this directory. It does not list the directory. Blocks.
   func hasDisposablePath(in directory: [UInt8], of tree: RootedDirectory) -> Bool {
-    disposablePaths.contains { path in
+    (disposablePaths + cachePaths).contains { path in
       path.starts(with: directory)
-        || isDisposable(directory + path) && tree.stamp(of: directory + path) != nil
+        || (isDisposable(directory + path) || isDeclaredCache(directory + path))
+          && tree.stamp(of: directory + path) != nil
     }
   }
 

@@ -1,7 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// Keeps the links from a tree to `DEST/shared`. It never moves or changes data, which a program may be using. Calls block.
+/// Keeps the links from a tree to `DEST/shared`. Only `moveData` touches data. Calls block.
 ///
 /// A shared path is a link even if the version has entries there. It stays shared without the flag, until somebody
 /// removes its link from the current tree. A missing path is created as a directory if it ends in `/` or its name has
@@ -29,10 +29,15 @@ package struct SharedLinks {
     }
   }
 
-  private func remember() throws(FileError) {
+  /// A deploy file's path counts once the current tree links to it, so that a version which fails leaves no trace.
+  func remember() throws(FileError) {
     let (root, directory): (RootedDirectory, [UInt8]) = (deployment.root, Array(Deployment.sharingSign.utf8))
-    let texts: [[UInt8]] = shared.map { $0.path + ($0.isDirectory ? [UInt8(ascii: "/")] : []) }
-    if !texts.isEmpty { try root.makeDirectories([directory], mode: 0o700) }
+    let live = deployment.current.flatMap { try? deployment.open($0) }
+    let lasting = shared.filter { entry in
+      !entry.isOfVersion || live.map { Self.isLinked(entry, in: $0) } == true
+    }
+    let texts: [[UInt8]] = lasting.map { $0.path + ($0.isDirectory ? [UInt8(ascii: "/")] : []) }
+    if !shared.isEmpty { try root.makeDirectories([directory], mode: 0o700) }
     for text in texts {
       let place: String = Deployment.sharingSign + "\(SHA256.digest(text))"
       guard withCString(text, { symlinkat($0, root.root.descriptor, place) }) == 0 || errno == EEXIST else {
@@ -121,7 +126,7 @@ package struct SharedLinks {
     }
   }
 
-  private static func hasData(at entry: LocalPaths.Shared, in path: String) -> Bool {
+  static func hasData(at entry: LocalPaths.Shared, in path: String) -> Bool {
     let place = TreeLocation(directory: "\(path)/\(Deployment.shared)")
     guard let shared = try? RootedDirectory(opening: place), let status = try? shared.status(of: entry.path)
     else { return false }

@@ -282,7 +282,7 @@ package struct Activation: Sendable {
   // MARK: Messages
 
   private func cause(of rejection: DeploymentRecord.Rejection) -> String {
-    settings.hasHealth
+    settings.namesCommands
       ? rejection.reason : "--exec failed for \(rejection.content.name) (\(rejection.reason))"
   }
 

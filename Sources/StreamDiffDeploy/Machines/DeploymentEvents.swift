@@ -28,6 +28,8 @@ package enum DeploymentEvent: Sendable {
   case built(isNew: Bool)
   /// The build has skipped entries.
   case skipped(String)
+  /// The machine cannot run the version, for this reason.
+  case unfit(String)
   case commandFailed(String)
   /// The driver has ended a command, because another version waits.
   case commandInterrupted(String)
@@ -56,6 +58,10 @@ package enum DeploymentNews: Sendable {
   case keptTree(UInt64)
   /// A source without a tag has newer content.
   case overtaken
+  /// The deploy file of the content with this root; `nil` if it has none.
+  case deployFile([UInt8]?, Digest)
+  /// The last lines of a command that has failed.
+  case output(String, MachineReport.Failure.Stage, ReleasedContent?)
   case succession(GroupSuccession)
   case warning(DestinationWarnings.Finding)
 }
@@ -92,6 +98,8 @@ package enum DeploymentAction: Hashable, Sendable {
   case confirm
   /// Repeat `confirm` on a new connection, because a firewall may have dropped the idle one.
   case confirmAgain
+  /// Run the command on the next tree, and let nothing but its timeout end it.
+  case migrate
   /// Remove the next tree, whose version is withdrawn.
   case discard
   /// Leave the next tree as the base for a newer version.
@@ -122,7 +130,8 @@ package enum DeploymentAction: Hashable, Sendable {
 
   var command: AttemptRecord.Command? {
     switch self {
-    case .check: .check
+    // The record of 0.10.0 has no place for another command.
+    case .check, .migrate: .check
     case .exec: .exec
     default: nil
     }

@@ -6,7 +6,8 @@ package import StreamDiffCore
 ///     resolve ─▶ build ─▶ check ─▶ delay ─▶ confirm ─▶ switchTree ─▶ exec ─▶ prune ─▶ prepare ─▶ finish
 ///                  └────────┴────────┴─────────┴─▶ discard, giveWay   └─▶ goBack ─▶ exec
 ///
-/// In a rollout in batches, `awaitTurn` takes the place of `delay`. This type orders the steps, and asks its parts:
+/// In a rollout in batches, `awaitTurn` takes the place of `delay`. `migrate` follows `confirm`, and is followed by another one.
+/// This type orders the steps, and asks its parts:
 ///
 /// | part | decides | owns |
 /// |---|---|---|
@@ -25,7 +26,6 @@ package struct DeploymentMachine: PullMachine {
   package typealias Event = DeploymentEvent
   package typealias Action = DeploymentAction
 
-  package let settings: DeploymentSettings
   package private(set) var action: Action = .finish(.noTarget(isComplete: true))
   package private(set) var retries: RetrySchedule
   package private(set) var activation: Activation
@@ -38,7 +38,6 @@ package struct DeploymentMachine: PullMachine {
   private var afterApproval: Action?
 
   package init(_ settings: DeploymentSettings) {
-    self.settings = settings
     source = SourceGuard(settings.safeguard, place: settings.link, lossAdvice: settings.lossAdvice)
     retries = RetrySchedule(settings.mode, settings.safeguard)
     delay = SwitchDelay(settings.switchDelay)
@@ -47,6 +46,7 @@ package struct DeploymentMachine: PullMachine {
 
   // MARK: Outputs
 
+  package var settings: DeploymentSettings { live.settings }
   package var live: LiveTree { activation.live }
   package var phase: RoundPhase { action.phase }
   package var offer: Offer? { target.offer }
@@ -124,12 +124,17 @@ package struct DeploymentMachine: PullMachine {
     activation.live.service.noteStartCheck(failure, began: began, now: now)
   }
 
+  /// Takes the commands that the deploy files give to the target and to the live tree.
+  package mutating func adopt(_ settings: DeploymentSettings) { activation.live.settings = settings }
+
   package mutating func note(_ news: DeploymentNews) {
     switch news {
     case .deaths(let failure): retries.failure = failure
     case .audit(let audit): activation.findings.audit = audit
     case .keptTree(let version): target.keptVersion = version
     case .overtaken: target.isOvertaken = true
+    case .deployFile(let file, let root): activation.live.keep(file, for: root)
+    case .output(let text, let stage, let content): activation.findings.note(text, of: stage, at: content)
     case .succession(let known): source.succession = known
     case .warning(let finding): warnings.note(finding)
     }
@@ -200,6 +205,8 @@ package struct DeploymentMachine: PullMachine {
       fallback.tryKeptTree(after: (cause, detail, free))
     case (.build, .built(isNew: true)), (.reuseKeptTree, .built), (.reuseEditedTree, .built):
       settings.commands.contains(.check) ? .check : waitForSwitch(now)
+    case (.build, .unfit(let reason)):
+      stay(at: .pull, "\(target.content?.name ?? "the version") cannot run here: \(reason)")
     case (.reuseKeptTree, _), (.reuseEditedTree, _), (.freeSpace, _): triedWithoutBuild(event, now)
     case (_, .failed(let cause, let detail, _)): failed(cause, detail, now)
     case (.resolve, .resolved(let hasTarget, let position, let free)):
@@ -207,10 +214,13 @@ package struct DeploymentMachine: PullMachine {
     case (.build, .skipped(let message)): .finish(retries.skip(message, of: target.content))
     case (.build, .built): accept(tree: live.current?.name ?? "")
     case (.check, .done): waitForSwitch(now)
-    case (.check, .commandFailed(let reason)), (.check, .commandInterrupted(let reason)): checkFailed(reason)
+    case (.check, .commandFailed(let reason)), (.check, .commandInterrupted(let reason)),
+      (.migrate, .commandFailed(let reason)), (.migrate, .commandInterrupted(let reason)):
+      commandFailed(action, reason)
+    case (.migrate, .done): migrated()
     case (.delay, .done): confirmation
-    case (.confirm, .done), (.confirmAgain, .done): .switchTree
-    case (.confirm, .unanswered): needsAnswer ? .confirmAgain : .switchTree
+    case (.confirm, .done), (.confirmAgain, .done): switching
+    case (.confirm, .unanswered): needsAnswer ? .confirmAgain : switching
     case (.confirmAgain, .unanswered): waitForAnswer()
     case (.discard, .done), (.giveWay, .done): .finish(.withdrawn)
     case (.switchTree, .switched(let tree)): accept(tree: tree)
@@ -253,7 +263,7 @@ package struct DeploymentMachine: PullMachine {
     }
     if activation.live.start(command, for: content, now: now) { return next }
     let reason = "\(AttemptRecord.startLimit) starts had no result: it may crash the pull or the machine"
-    if command == .check { return checkFailed(reason) }
+    if command == .check { return commandFailed(next, reason) }
     return activation.startFailed(reason, channel: channel, &retries, now: now)
   }
 
@@ -353,7 +363,15 @@ package struct DeploymentMachine: PullMachine {
     return rest > .zero ? .delay(rest) : confirmation
   }
 
-  private var confirmation: Action { settings.source != .newest || delay.isEarly ? .confirm : .switchTree }
+  private var confirmation: Action { settings.source != .newest || delay.isEarly ? .confirm : switching }
+  private var switching: Action { target.needsMigration(from: live) ? .migrate : .switchTree }
+
+  /// The version may have been withdrawn meanwhile.
+  private mutating func migrated() -> Action {
+    target.hasMigrated = true
+    activation.findings.migratedVersion = target.content?.version ?? 0
+    return confirmation
+  }
 
   /// A machine that serves a good version loses nothing by waiting, and its target may have been withdrawn.
   private var needsAnswer: Bool {
@@ -405,8 +423,9 @@ package struct DeploymentMachine: PullMachine {
     return .finish(retries.refuseDeletions(of: target.content, for: cause, text, now: now))
   }
 
-  private mutating func checkFailed(_ reason: String) -> Action {
+  private mutating func commandFailed(_ command: Action, _ reason: String) -> Action {
     let version = target.content.flatMap { $0.version > 0 ? " for \($0.name)" : nil } ?? ""
+    if command == .migrate { return stay(at: .migrate, "migrate failed\(version) (\(reason))") }
     return stay(at: .check, "--check failed\(version) (\(reason))")
   }
 

@@ -8,6 +8,24 @@ struct TreeFindings: Sendable {
   var checked: ReleasedContent?
   /// The edits for which the latest rollback had to pull its version again.
   var repairedEdits: TreeEdits?
+  /// The latest version for which `migrate` has succeeded.
+  var migratedVersion: UInt64 = 0
+  /// The commands that have failed last, with their output. A way back may add one for the good tree.
+  private var outputs: [MachineReport.Failure] = []
+
+  mutating func note(_ output: String, of stage: MachineReport.Failure.Stage, at content: ReleasedContent?) {
+    var failure = MachineReport.Failure(stage, at: content, message: "")
+    failure.output = output
+    outputs = outputs.filter { $0.content != content || $0.stage != stage }.suffix(3) + [failure]
+  }
+
+  func addingOutput(to failure: MachineReport.Failure) -> MachineReport.Failure {
+    // A start includes the first health check.
+    let stages = failure.stage == .exec ? [.exec, .health] : [failure.stage]
+    var failure = failure
+    failure.output = outputs.last { $0.content == failure.content && stages.contains($0.stage) }?.output ?? ""
+    return failure
+  }
 
   /// What DEST holds by the latest audit.
   func audited(_ live: LiveTree) -> (running: SourceOffer?, drift: MachineReport.Failure?) {
@@ -34,8 +52,12 @@ struct DeploymentReport {
     report.running = running?.content
     report.isPartial = running?.isPartial ?? false
     report.isChecked = running != nil && activation.findings.checked == running?.content
-    report.isExecuted = running != nil && live.settings.hasExec && !live.needsExec
-    report.failure = (failure(running: running?.content) ?? drift).map(addingExecFailure)
+    report.isExecuted =
+      running != nil && live.settings.hasExec && live.settings.restartsService && !live.needsExec
+    report.failure = (failure(running: running?.content) ?? drift).map(addingExecFailure).map(
+      activation.findings.addingOutput)
+    report.deployFile = live.settings.obeysDeployFile ? .obeyed : .declined
+    report.migratedVersion = activation.findings.migratedVersion
     let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
     report.isChanging = live.needsExec && (rules.action == .exec || !hasExecFailed)
     if rules.trialFailure != nil { report.isChanging = true }

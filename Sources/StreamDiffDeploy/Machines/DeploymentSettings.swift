@@ -1,6 +1,6 @@
 import StreamDiffCore
 
-/// The choices of a `DeploymentMachine`, which stay the same for all its rounds.
+/// The choices of a `DeploymentMachine`. Only a deploy file changes them, and only `commands` and `startTimeout`.
 package struct DeploymentSettings: Sendable {
   package enum Source: Equatable, Sendable {
     case newest
@@ -11,7 +11,7 @@ package struct DeploymentSettings: Sendable {
   }
 
   package enum Command: Sendable {
-    case check, exec
+    case check, migrate, exec
     /// The action `exec` also waits for a health check. The driver's reasons then say which of the two has failed.
     case health
   }
@@ -28,6 +28,10 @@ package struct DeploymentSettings: Sendable {
   package var safeguard: SourceGuard.Policy = .refuse
   package var source: Source = .newest
   package var commands: Set<Command> = []
+  /// Such a machine always has the command `exec`, which may do nothing. So it has a good tree when a version brings a real one.
+  package var obeysDeployFile: Bool = false
+  /// Whether the version or the machine names anything to run for `exec`.
+  package var restartsService: Bool = true
   package var recovery: Recovery = .stay
   /// The time that a service gets to become healthy.
   package var startTimeout: Duration = .seconds(600)
@@ -49,10 +53,13 @@ package struct DeploymentSettings: Sendable {
   /// Whether the pull recovers from failures without an operator.
   var recovers: Bool { follows || recovery != .stay || isUnattended }
 
-  /// What messages call the step after a switch.
-  package var execSubject: String { hasHealth ? "the service" : "--exec" }
+  /// Whether the driver's reasons say which command has failed. With a deploy file, `hasHealth` may change before a report.
+  var namesCommands: Bool { hasHealth || obeysDeployFile }
 
-  func execProblem(_ reason: String) -> String { hasHealth ? reason : "--exec failed (\(reason))" }
+  /// What messages call the step after a switch.
+  package var execSubject: String { namesCommands ? "the service" : "--exec" }
+
+  func execProblem(_ reason: String) -> String { namesCommands ? reason : "--exec failed (\(reason))" }
 
   /// Gives each name its own share of the time, evenly distributed and the same for every version.
   package mutating func spread(over time: Duration, as name: String) {

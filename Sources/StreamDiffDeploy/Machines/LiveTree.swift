@@ -16,7 +16,7 @@ package struct LiveTree: Sendable {
   /// How long a follower does not start a command that has taken it down. Meanwhile it reports, and can take a fix.
   private static let suspensionTime: Duration = .seconds(600)
 
-  let settings: DeploymentSettings
+  var settings: DeploymentSettings
   package internal(set) var service: ServiceMonitor = ServiceMonitor()
 
   // What DEST holds.
@@ -76,6 +76,9 @@ package struct LiveTree: Sendable {
       if settings.hasExec { attempts.displacedTree = activated?.name }
     }
     current = target.offer.map { SiteTree(tree, $0) }
+    if settings.obeysDeployFile || settings.commands.contains(.migrate) {
+      failures.highestVersion = max(target.isRenumbered ? 0 : failures.highestVersion, content?.version ?? 0)
+    }
     if isSwitch, objections.contains(.withdrawn), runsRollback || target.substituted != nil {
       objections.insert(.triedRollback)
     }
@@ -109,6 +112,15 @@ package struct LiveTree: Sendable {
   mutating func noteTrial(hasStarted: Bool) { trial?.hasStarted = hasStarted }
 
   mutating func noteHalt(_ isInHalt: Bool) { failures.hasSeenHalt = isOnTrial && isInHalt }
+
+  // MARK: Deploy files
+
+  /// - Parameter file: `nil` if the content has none. It then runs with that of the live tree.
+  mutating func keep(_ file: [UInt8]?, for root: Digest) {
+    let chosen = file ?? content?.root.flatMap { failures.deployFiles[$0] }
+    failures.deployFiles = failures.deployFiles.filter { [content?.root, good?.root].contains($0.key) }
+    failures.deployFiles[root] = chosen
+  }
 
   // MARK: Holds for another history
 
@@ -204,6 +216,7 @@ package struct LiveTree: Sendable {
 
   mutating func rejectCurrentTree(because reason: String) {
     savedRejection = current.map { Rejection(content: $0.offer.content, tree: $0.name, reason: reason) }
+    if let root = good?.root, failures.deployFiles[root] == nil { keep(nil, for: root) }
   }
 
   /// Notes that the command has failed on the tree to which the machine has gone back.

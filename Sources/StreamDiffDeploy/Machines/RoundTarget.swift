@@ -19,6 +19,9 @@ package struct RoundTarget: Sendable {
   /// The version of a kept tree that has the target's content.
   package var keptVersion: UInt64?
 
+  /// Whether `migrate` has succeeded in this round.
+  var hasMigrated: Bool = false
+
   package var content: ReleasedContent? { offer?.content }
 
   mutating func observe(_ tag: TagState, _ live: LiveTree) {
@@ -46,6 +49,21 @@ package struct RoundTarget: Sendable {
   func advances(from live: LiveTree) -> Bool {
     guard let running = live.content, let content, !live.isRunning(content) else { return false }
     return isRenumbered ? tagState?.isRolledBack != true : content.version >= running.version
+  }
+
+  /// Whether the machine has yet to migrate to the target. Each machine may have its own database, so it skips the command only
+  /// if it has run that content or a later version.
+  func needsMigration(from live: LiveTree) -> Bool {
+    guard live.settings.commands.contains(.migrate), !hasMigrated, let content else { return false }
+    guard live.current != nil else { return true }
+    let hasRunLater = !isRenumbered && content.version > 0 && content.version <= live.failures.highestVersion
+    return advances(from: live) && !hasRunLater && !live.runs.contains(content)
+  }
+
+  /// Whether the target may end the sharing of a path. After a rollback or a revert, the application must still find its data.
+  package func mayEndSharing(of live: LiveTree) -> Bool {
+    let isRevert = live.runs.contains(content) && content?.version ?? 0 > live.failures.highestVersion
+    return advances(from: live) && !isRevert
   }
 
   /// Whether a kept tree has the target, and is older than the live one.

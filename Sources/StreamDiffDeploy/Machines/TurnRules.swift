@@ -45,7 +45,8 @@ package struct TurnRules: Sendable {
     guard settings.recovery == .goodTreeOrVersion, turns.rollout == nil, let wanted = target.content,
       live.owesRollback, !live.isRunning(wanted)
     else { return false }
-    let hasFailedCheck = retries.failure?.stage == .check && retries.failure?.content == wanted
+    let hasFailedCheck =
+      [.check, .migrate].contains(retries.failure?.stage) && retries.failure?.content == wanted
     return hasFailedCheck || live.rejection?.content == wanted || live.failures.rejection(of: wanted) != nil
   }
 
@@ -208,7 +209,7 @@ package struct TurnRules: Sendable {
     }
     if isAdvancing, target.content != goal { return .preparing }
     switch action {
-    case .switchTree: return .switching
+    case .migrate, .switchTree: return .switching
     case _ where !isAdvancing && live.current != nil && !isServing: return .switching
     case .awaitTurn, .confirm, .confirmAgain: return .ready
     default: return .preparing

@@ -21,27 +21,21 @@ extension DeploymentDriver {
     }
   }
 
-  /// What a round runs after a switch.
-  var serviceStart: (@Sendable (DeployedTree) async throws -> Void)? {
-    guard let health = deploying.health else { return deploying.activate }
-    return { tree in try await health.start(tree, by: self.deploying.activate, for: self) }
-  }
-
   /// Whether a rollback has ended the reason to wait for the service that is starting.
   var awaitsHealthInVain: Bool {
     let named = source.following?.news.withLock(\.followed.target)?.content
     return machine.live.awaitsHealthInVain(whileChannelNames: named)
   }
 
-  /// - Parameter check: `nil` without `--health`. The machine then only asks for the end of a bake.
-  func watchHealth(by check: HealthCheck?, _ following: Following) async throws {
+  /// Without a health check, the machine only asks for the end of a bake.
+  func watchHealth(_ following: Following) async throws {
     while true {
       let probe = try await wait { $0.rules.nextProbe }
       let change: Void? = try await withDeadline(job.start + probe.time) {
         try await self.wait { $0.rules.nextProbe == probe ? nil : () }
       }
       guard change == nil else { continue }
-      let failure = try await failure(of: check, on: probe.tree)
+      let failure = try await healthFailure(on: probe.tree)
       let wasUnhealthy = machine.live.service.failure != nil
       let hasServer = reporter?.isAcknowledged ?? false
       update { $0.probed(probe, failure: failure, hasServer: hasServer, now: now) }
@@ -67,13 +61,12 @@ extension DeploymentDriver {
     }
   }
 
-  private func failure(of check: HealthCheck?, on tree: SiteTree) async throws -> ServiceHealth
-    .CheckFailure?
-  {
-    guard let check, let root = tree.offer.content.root else { return nil }
+  private func healthFailure(on tree: SiteTree) async throws -> ServiceHealth.CheckFailure? {
+    guard machine.settings.hasHealth, let root = tree.offer.content.root else { return nil }
     let place = Deployment.path(of: tree.name, in: site.path)
     let path = await FileThreads.run { PathText.resolved(place) ?? place }
-    return try await check.failure(
+    return try await failure(
+      of: .health, tree.offer.content,
       on: DeployedTree(path: path, version: tree.offer.content.version, root: root, isNew: false))
   }
 }

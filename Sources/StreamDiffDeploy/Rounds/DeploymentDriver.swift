@@ -15,6 +15,7 @@ final class DeploymentDriver: RoundDriver {
   private let channel: ChannelMemory?
   private let state: AsyncCondition<DeploymentMachine>
   private let audit: Mutex<DestinationAudit?> = Mutex(nil)
+  let standingRefusal: Mutex<StandingRefusal?> = Mutex(nil)
   private let deaths: DeathCounter
   private let hasReadDeaths: Atomic<Bool> = Atomic(false)
   private let hasReportedDeaths: Atomic<Bool> = Atomic(false)
@@ -42,12 +43,15 @@ final class DeploymentDriver: RoundDriver {
     if job.source.tag != nil, job.source.following?.takesTurns == true, let name = job.reporter?.turnName {
       settings.source = .channel(machine: name)
     }
-    if deploying.check != nil { settings.commands.insert(.check) }
-    if deploying.activate != nil { settings.commands.insert(.exec) }
-    if let health = deploying.health {
-      settings.commands.insert(.health)
-      settings.startTimeout = health.startTimeout
+    let flags = deploying.flags
+    settings.obeysDeployFile = deploying.obeysDeployFile
+    if deploying.check != nil || flags.check != nil { settings.commands.insert(.check) }
+    if flags.migrate != nil { settings.commands.insert(.migrate) }
+    if deploying.activate != nil || flags.exec != nil || deploying.obeysDeployFile {
+      settings.commands.insert(.exec)
     }
+    if flags.health != nil { settings.commands.insert(.health) }
+    if let timeout = flags.execTimeout { settings.startTimeout = timeout }
     if deploying.rollsBackOnFailure, settings.hasExec {
       settings.recovery = deploying.fallsBack && settings.follows ? .goodTreeOrVersion : .goodTree
     }
@@ -99,6 +103,7 @@ final class DeploymentDriver: RoundDriver {
       var round = try await PullRound(self, run)
       let found = await site.inspect()
       noteChannel()
+      adoptCommands(at: found)
       let earlierDeaths = await readDeaths()
       update { machine in
         machine.begin(at: found, now: now)
@@ -136,6 +141,7 @@ final class DeploymentDriver: RoundDriver {
 
   private func step(_ round: inout PullRound, isOffline: Bool) async throws {
     while true {
+      adoptCommands(at: self.machine.site)
       let machine = machine
       try await site.save(machine.site.record, warn: observer.warn)
       if case .finish = machine.action { return }
@@ -157,7 +163,7 @@ final class DeploymentDriver: RoundDriver {
   /// Records a stop at once, because the process may have to end before its command does.
   private func perform(_ action: DeploymentAction, in round: inout PullRound) async throws -> DeploymentEvent
   {
-    guard action == .check || action == .exec else { return try await round.perform(action) }
+    guard action.command != nil else { return try await round.perform(action) }
     let recording = Mutex<Task<Void, Never>?>(nil)
     let result: Result<DeploymentEvent, any Error> = await withTaskCancellationHandler {
       do { return .success(try await round.perform(action)) } catch { return .failure(error) }
@@ -229,12 +235,11 @@ final class DeploymentDriver: RoundDriver {
     var tasks = [rounds]
     if machine.settings.turnName != nil {
       tasks.append { try await self.followChannel(following) }
-      tasks.append { try await self.watchHealth(by: self.deploying.health, following) }
+      tasks.append { try await self.watchHealth(following) }
     }
     do {
       // Wrong usage ends even an unattended follower, and an interrupted rollback does not wait for the source.
-      let local = try await PullRound(self, PullRun(of: job)).trees.local
-      audit.withLock { $0 = DestinationAudit(of: site.path, deploying: local) }
+      _ = try await trees(for: nil)
       if !job.options.isDryRun { _ = try? await runRound(PullRun(of: job), isOffline: true) }
       try await runUntilFirstEnds(tasks)
     } catch {
@@ -253,9 +258,15 @@ final class DeploymentDriver: RoundDriver {
   }
 
   private func runAudit() async throws {
-    guard !job.options.isDryRun, let audit = audit.withLock({ $0 }), let current = machine.live.current else {
+    guard !job.options.isDryRun, let current = machine.live.current,
+      let local = try? await trees(for: current.offer.content).local
+    else {
       return try await waitForCancellation()
     }
+    // A deploy file may have changed the shared paths.
+    let known = self.audit.withLock { $0?.local.patterns == local.patterns ? $0 : nil }
+    let audit = known ?? DestinationAudit(of: site.path, deploying: local)
+    self.audit.withLock { $0 = audit }
     try await audit.run(expecting: current) { note(audit: $0) }
   }
 

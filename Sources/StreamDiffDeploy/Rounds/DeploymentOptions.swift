@@ -9,8 +9,11 @@ public struct DeploymentOptions: Sendable {
   public var activate: (@Sendable (DeployedTree) async throws -> Void)?
   /// Runs on the finished tree before the switch. If it throws, `current` stays as it is.
   public var check: (@Sendable (DeployedTree) async throws -> Void)?
-  /// Must succeed after `activate`. A continuous pull then repeats it.
-  package var health: HealthCheck?
+  /// Lets each version's `.streamdiffdeploy` run commands as this user, and name shared and disposable paths. `check` and
+  /// `activate` take the place of its `check` and `exec`. Without this and `activate`, a version with commands fails.
+  public var obeysDeployFile: Bool = false
+  /// The shell commands of `deploy`'s flags, and their timeout.
+  package var flags: DeployFile = DeployFile()
   /// Files and directories that live in `shared` beside the trees. Each tree links to them.
   public var shared: [String] = []
   /// Glob patterns of files that the application adds, and that stay behind at a switch. They match no file of a version.

@@ -23,7 +23,7 @@ final class DestinationAudit: Sendable {
   }
 
   private let path: String
-  private let local: LocalPaths
+  let local: LocalPaths
   /// Saves reading a touched file at each walk.
   private let latest: Mutex<TreeInspection?> = Mutex(nil)
 

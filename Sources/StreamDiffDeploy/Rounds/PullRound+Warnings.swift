@@ -24,28 +24,35 @@ extension PullRound {
     driver.note(finding: .excludedDatabases(found ?? []))
   }
 
-  /// Creates the directories that the version has at shared paths, and reports the files there. A failure is only a warning.
+  /// Lists what the version has at shared paths.
   /// - Parameter isNew: whether the tree or its version is new. Otherwise only a follower's first round has to look.
-  func provideShared(_ trees: TreeSwitcher, from reader: VersionReader, isNew: Bool) async {
+  /// - Returns: `nil` if there is no need to.
+  func hiddenEntries(_ trees: TreeSwitcher, from reader: VersionReader, isNew: Bool) async throws
+    -> HiddenEntries?
+  {
     guard !trees.local.shared.isEmpty, isNew || machine.settings.follows && !machine.warnings.knowsHiddenFiles
     else {
-      return
+      return nil
     }
+    // A tree with the version's own root lacks nothing, which spares most machines every request.
+    guard reader.content?.root != pulled?.deployedRoot else { return HiddenEntries() }
     do {
-      // A tree with the version's own root lacks nothing, which spares most machines every request.
-      let hidden =
-        reader.content?.root == pulled?.deployedRoot
-        ? HiddenEntries()
-        : try await HiddenEntries(at: trees.local.shared, in: reader.keyspace, of: reader.client)
-      if let failure = await FileThreads.run({ hidden.createDirectories(in: trees.path) }) {
-        driver.observer.warn("warning: cannot create a directory of the version in a shared path: \(failure)")
-      }
-      driver.note(finding: .hidden(hidden.files, fingerprint: hidden.fingerprint, root: reader.content?.root))
-    } catch {
-      guard !Task.isCancelled else { return }
+      return try await HiddenEntries(at: trees.local.shared, in: reader.keyspace, of: reader.client)
+    } catch
+      where trees.isReturn && !Task.isCancelled
+    {
       driver.observer.warn(
         "warning: cannot list what the version has at the shared paths: \(ClientFailure(error).detail)")
+      return nil
     }
+  }
+
+  /// Creates the hidden directories, and reports the hidden files. A failure is only a warning.
+  func provide(_ hidden: HiddenEntries) async {
+    if let failure = await FileThreads.run({ hidden.createDirectories(in: trees.path) }) {
+      driver.observer.warn("warning: cannot create a directory of the version in a shared path: \(failure)")
+    }
+    driver.note(finding: .hidden(hidden.files, fingerprint: hidden.fingerprint, root: reader?.content?.root))
   }
 }
 

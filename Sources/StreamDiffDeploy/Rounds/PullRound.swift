@@ -1,14 +1,12 @@
 import StreamDiffCore
+import Synchronization
 
 /// Performs the actions of a `DeploymentMachine` for one round, and holds what one action leaves for the next.
 struct PullRound: Sendable {
   typealias Event = DeploymentMachine.Event
 
-  /// A shutdown signals all processes of a service, and the command may notice before this one does.
-  private static let shutdownNotice: Duration = .seconds(1)
-
   let driver: DeploymentDriver
-  let trees: TreeSwitcher
+  private(set) var trees: TreeSwitcher
   private(set) var source: SourceRound
   private(set) var root: Digest?
   /// Describes the next tree, and after the switch the current one.
@@ -27,18 +25,18 @@ struct PullRound: Sendable {
   private var formerTree: TreeName?
   /// What the build has found edited in the live tree, and has not repaired.
   private var keptEdits: TreeEdits?
+  /// The content whose deploy file `resolve` has read, and what is wrong with that file.
+  private var fileReading: (content: ReleasedContent?, fault: UnfitVersion?)?
   private(set) var pulled: PullResult?
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
 
   init(_ driver: DeploymentDriver, _ run: PullRun) async throws {
     var (run, deploying) = (run, driver.deploying)
-    deploying.shared += await FileThreads.run { SharedLinks.remembered(at: driver.site.path) }
+    trees = try await driver.trees(for: driver.machine.live.content)
+    deploying.shared = trees.local.shared.map { PathText.string($0.path) }
     run.options.layout = deploying
-    var trees = try TreeSwitcher(driver.job.destination, run.options, deploying, driver.observer)
-    trees.onFinding = { driver.note(finding: $0) }
     self.driver = driver
-    self.trees = trees
     source = SourceRound(driver.job, run)
   }
 
@@ -62,8 +60,22 @@ struct PullRound: Sendable {
     do {
       try Task.checkCancellation()
       if !action.keepsCacheInMemory { await driver.site.saveCache() }
+      try await adoptDeployFile(for: action)
       if action == .resolve { return try await resolve() }
-      return try await deploy(action, in: driver.site.locked())
+      if case .build = action {
+        let (known, machine) = (driver.standingRefusal.withLock { $0 }, machine)
+        if let known, await FileThreads.run({ known.applies(to: machine) }) { throw known.error }
+      }
+      let deployment = try await driver.site.locked()
+      do { return try await deploy(action, in: deployment) } catch {
+        let held = deployment.incoming?.heldPaths.withLock { $0 } ?? []
+        if !held.isEmpty, ClientFailure(error).cause == .switchHeld { await noteRefusal(error, paths: held) }
+        throw error
+      }
+    } catch let unfit as UnfitVersion {
+      guard case .build = action else { return .failed(.other, unfit.reason, freeBytes: 0) }
+      await noteRefusal(unfit, paths: [])
+      return .unfit(unfit.reason)
     } catch is Overdue {
       driver.observer.warn(
         "\(machine.target.content?.name ?? "") is not ready, and waits until --exec has brought the service up"
@@ -77,6 +89,20 @@ struct PullRound: Sendable {
       // A version that the tag has left may be forgotten at once.
       if !action.goesBack, [.missing, .other].contains(failure.cause) { await confirm() }
       return .failed(failure.cause, failure.detail, freeBytes: await driver.site.freeBytes())
+    }
+  }
+
+  /// Gives `trees` the paths of the version with which an action deals.
+  private mutating func adoptDeployFile(for action: DeploymentMachine.Action) async throws {
+    guard trees.obeysDeployFile else { return }
+    switch action {
+    case .resolve, .exec, .approve, .prune, .prepare, .fallBack:
+      trees = try await driver.trees(for: machine.live.content)
+    case .goBack: trees = try await driver.trees(for: machine.live.activated?.offer.content)
+    default:
+      guard fileReading?.fault == nil else { return }
+      let endsSharing = machine.target.mayEndSharing(of: machine.live)
+      trees = try await driver.trees(for: machine.target.content, endsSharing: endsSharing)
     }
   }
 
@@ -99,7 +125,21 @@ struct PullRound: Sendable {
     }
     if let reader {
       try await source.startTransfer()
-      root = try await building(trees) { try await $0.root() }
+      // Without a known version, only a session tells what the content is, and that depends on the shared paths.
+      if reader.content == nil || !trees.obeysDeployFile {
+        root = try await building(trees) { try await $0.root() }
+      }
+      for _ in 0..<2
+      where trees.obeysDeployFile && (root == nil || fileReading?.content != machine.target.content) {
+        fileReading = (machine.target.content, nil)
+        do { try await driver.readDeployFile(of: machine.target.content, from: reader) } catch let fault
+          as UnfitVersion
+        {
+          fileReading?.fault = fault
+        }
+        try await adoptDeployFile(for: .check)
+        root = try await building(trees) { try await $0.root() }
+      }
       if position == nil { position = try await reader.position() }
     }
     return .resolved(hasTarget: reader != nil, position, freeBytes: await driver.site.freeBytes())
@@ -153,6 +193,7 @@ struct PullRound: Sendable {
   mutating func preview(refusal: ClientFailure?) async throws {
     try await checkPatterns()
     pulled = try await building(informedTrees) { try await $0.preview() }
+    if let fault = fileReading?.fault { pulled?.refusal = ClientFailure(.refused, fault.reason) }
     if let refusal { pulled?.refusal = refusal }
   }
 
@@ -175,6 +216,7 @@ struct PullRound: Sendable {
     let trees = informedTrees
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
+      if let fault = fileReading?.fault { throw fault }
       try await checkPatterns()
       if forbidsLoss {
         source.run.deletionTally = DeletionTally(
@@ -185,12 +227,16 @@ struct PullRound: Sendable {
     case (.reuseEditedTree, _): return await reuseKeptTree(trees, allowsEdits: true, in: deployment)
     case (.freeSpace, _):
       return try await building(trees) { try await $0.makeRoom(in: deployment) } ? .done : .nothingFreed
-    case (.check, let seal?):
+    case (.check, let seal?), (.migrate, let seal?):
       let kept = proven?.proof.name ?? reused?.tree
-      if kept == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
+      if kept == nil {
+        excludedFiles = try await trees.linkExcludedFiles(since: excludedFiles, in: deployment)
+      }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
       let place = kept.map(deployment.path) ?? deployment.nextPath
-      return try await watchingTag(stops: false) { try await $0.check(seal, at: place) } ?? .done
+      if action == .migrate { return try await prepare(seal, by: .migrate, at: place) }
+      return try await watchingTag(stops: false) { try await $0.prepare(seal, by: .check, at: place) }
+        ?? .done
     case (.delay(let time), let seal?):
       driver.observer.warn(
         "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
@@ -223,8 +269,9 @@ struct PullRound: Sendable {
       }
       return back.event
     case (.fallBack, _):
-      let back = try await Rollback(driver, source.run, trees, in: deployment).fallBack { [self] in
-        try await check($0, at: deployment.nextPath)
+      var rollback = Rollback(driver, source.run, trees, in: deployment)
+      let back = try await rollback.fallBack { [self] in
+        try await prepare($0, by: .check, at: deployment.nextPath)
       }
       if case .fellBack = back.event {
         seal = back.seal
@@ -257,6 +304,17 @@ struct PullRound: Sendable {
       try await FileThreads.run { try deployment.discardNext() }
       return .skipped(entries)
     }
+    if let fileReading, fileReading.content?.root != offer.content.root {
+      throw ClientFailure(.verification, "the keyspace has changed during the pull", isTransient: true)
+    }
+    if built.isNew {
+      let place = built.proven.map { deployment.path(of: $0.proof.name) } ?? deployment.nextPath
+      try await requireConsent(IncomingVersion(of: reader.keyspace, from: reader.client), toRun: place)
+    }
+    // A version that differs only at shared paths needs no new tree.
+    let hidden = try await hiddenEntries(
+      trees, from: reader, isNew: built.isNew || machine.live.content != offer.content)
+    if let hidden { try await requireUnchanged(hidden, from: reader, trees) }
     if built.proven != nil, offer.content.version > 0 { pulled?.version = offer.content.version }
     var publisher: String?
     if let version = pulled?.version {
@@ -271,9 +329,7 @@ struct PullRound: Sendable {
       try await trees.keepCurrent(
         verified, except: built.generated, isEdited: built.edits != nil, in: deployment)
     }
-    // A version that differs only at shared paths needs no new tree.
-    await provideShared(
-      trees, from: reader, isNew: built.isNew || machine.live.current?.offer.content != offer.content)
+    if let hidden { await provide(hidden) }
     return .built(isNew: built.isNew)
   }
 
@@ -357,17 +413,6 @@ struct PullRound: Sendable {
 
   // MARK: Commands
 
-  private func check(_ seal: TreeSeal, at place: String) async throws -> Event {
-    let tree = DeployedTree(
-      path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
-    let end = try await run(driver.deploying.check, named: "--check", on: tree)
-    // A machine that is being stopped must not report a failure, which would fail the release.
-    if case .commandFailed = end, machine.settings.follows, machine.settings.isUnattended {
-      try await Task.sleep(for: Self.shutdownNotice)
-    }
-    return end
-  }
-
   private mutating func activate(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     let name = await FileThreads.run { deployment.current }
     // The round may have built a tree that has not switched.
@@ -385,7 +430,7 @@ struct PullRound: Sendable {
     let round = self
     async let survey: Void = round.surveyDatabases()
     let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
-    let end = try await run(driver.serviceStart, named: flags, on: tree)
+    let end = try await run(.exec, of: machine.live.content, named: flags, on: tree)
     if case .done = end, !machine.live.isOnTrial {
       try await FileThreads.run { try deployment.noteActivation(of: name) }
     }
@@ -398,18 +443,5 @@ struct PullRound: Sendable {
       driver.observer.warn("\(machine.settings.execSubject) failed for \(tree.path) (\(reason))")
     }
     return end
-  }
-
-  private func run(
-    _ command: (@Sendable (DeployedTree) async throws -> Void)?, named name: String, on tree: DeployedTree
-  ) async throws -> Event {
-    let waitForNewer: (@Sendable () async throws -> Void)? = driver.source.following.map { following in
-      { @Sendable in try await self.waitForNewer(following) }
-    }
-    return try await DeploymentCommand(
-      name: name, grace: driver.deploying.grace, waitForNewer: waitForNewer,
-      isPointless: { [driver] in driver.awaitsHealthInVain }, observer: driver.observer
-    )
-    .run { try await command?(tree) }
   }
 }

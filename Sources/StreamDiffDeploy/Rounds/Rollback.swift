@@ -79,7 +79,7 @@ struct Rollback {
 
   /// Switches to the channel's last good version, if the source names one.
   /// - Parameter check: runs `--check`, because this machine has never had that version.
-  func fallBack(check: (TreeSeal) async throws -> DeploymentMachine.Event) async throws -> Outcome {
+  mutating func fallBack(check: (TreeSeal) async throws -> DeploymentMachine.Event) async throws -> Outcome {
     guard var offer = driver.machine.live.current?.offer else { return (.treeUnusable, nil) }
     let failed = offer.content
     let needsMajority = driver.machine.rules.fallbackNeedsMajority
@@ -93,6 +93,15 @@ struct Rollback {
       warn(
         "\(failed.name) has failed \(extent), so this one takes the last good version, \(good.name)")
       offer.content = good
+      if trees.obeysDeployFile, let reader = try await driver.source.reader(of: good) {
+        do { try await driver.readDeployFile(of: good, from: reader) } catch {
+          await reader.close()
+          throw error
+        }
+        await reader.close()
+        self = Rollback(driver, run, try await driver.trees(for: good), in: deployment)
+        try await driver.site.save(driver.machine.site.record, warn: warn)
+      }
       let seal = try await pull(offer, repairing: nil)
       let excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment)
       guard case .done = try await check(seal) else {

@@ -88,11 +88,9 @@ struct TreeBuilder {
     let current = await FileThreads.run { deployment.current }
     let incoming = IncomingVersion(of: keyspace, from: client)
     deployment.incoming = incoming
+    try await FileThreads.run { try trees.prepareShared(in: deployment) }
     try await trees.loadLiftsForSharedLinks(of: incoming)
-    try await FileThreads.run {
-      try SharedLinks(deployment: deployment, shared: local.shared).prepare()
-      try trees.checkSharedLinks(in: deployment)
-    }
+    try await FileThreads.run { try trees.checkSharedLinks(in: deployment) }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
     if let current, current.matches(root), let build = try await confirm(current, in: deployment) {
       return build
@@ -231,8 +229,11 @@ struct TreeBuilder {
     guard Deployment.exists(at: path) else { return result }
     do {
       let incoming = IncomingVersion(of: keyspace, from: client)
-      try await trees.loadLiftsForSharedLinks(of: incoming)
-      try await FileThreads.run { try trees.checkSharedLinks(incoming.knownLifts) }
+      // Only a real pull can tell whether the data moves.
+      if !trees.obeysDeployFile {
+        try await trees.loadLiftsForSharedLinks(of: incoming)
+        try await FileThreads.run { try trees.checkSharedLinks(incoming.knownLifts) }
+      }
       guard !result.changes.isEmpty else { return result }
       try await trees.checkFilesInUse(warns: true, for: incoming)
       try await trees.checkLiveFiles(for: incoming, before: nil)

@@ -53,6 +53,7 @@ extension TreeSwitcher {
       throw error
     }
     await FileThreads.run {
+      if obeysDeployFile { try? SharedLinks(deployment: deployment, shared: local.shared).remember() }
       guard var handover = try? Handover(of: files, to: tree, in: deployment, local, begun) else { return }
       let returned = handover.finish()
       let (end, databases) = (handover.progress, Array(files.databases))
@@ -108,6 +109,8 @@ extension TreeSwitcher {
       else {
         return
       }
+      // The pull that has made the switch may have been killed right after it.
+      if !isFirstLook, place == nil { _ = handover.finish() }
       handover.carryLateFiles(seesRemovals: isFirstLook)
       guard let example = handover.progress.claimed.first else { return }
       observer.warn(

@@ -1,5 +1,6 @@
 import Glibc
 import StreamDiffCore
+import Synchronization
 
 /// Keeps the current tree if a switch would take the application's data. `FileHold` decides.
 extension TreeSwitcher {
@@ -19,7 +20,9 @@ extension TreeSwitcher {
     else {
       return
     }
-    throw held(hold.message(in: PathText.display(PathText.resolved(path) ?? path)))
+    incoming?.heldPaths.withLock { $0 = hold.paths }
+    throw held(
+      hold.message(in: PathText.display(PathText.resolved(path) ?? path), obeysDeployFile: obeysDeployFile))
   }
 
   /// Judges the excluded databases, which a second name can corrupt.
@@ -99,6 +102,9 @@ extension TreeSwitcher {
       } catch {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error
+        if obeysDeployFile {
+          error.detail += ". A closed database moves by itself"
+        }
         let advice = HoldLifts.advice(toLeave: [HoldLifts.pattern(for: entry.path)])
         error.detail += ". For the publisher: to release without it, \(advice)"
         throw error

@@ -24,18 +24,19 @@ struct TreeSwitcher: Sendable {
   let isGuarded: Bool
   /// Whether the pull restores an archive's set-id bits.
   let allowsSetID: Bool
-  /// Whether `--check` runs before the switch.
+  /// Whether `--check` or `migrate` may run before the switch.
   var hasCheck: Bool
   /// See `DeploymentMachine.keepsEdits`.
   var keepsEdits: Bool = false
   let readsEverything: Bool
+  let obeysDeployFile: Bool
   var onFinding: @Sendable (DestinationWarnings.Finding) -> Void = { _ in }
   let observer: any TransferObserver
 
   /// Blocks.
   /// - Throws: `.refused` for choices that a deployment cannot follow.
   init(
-    _ dest: TransferLocation, _ options: PullOptions, _ deploying: DeploymentOptions,
+    _ dest: TransferLocation, _ options: PullOptions, _ deploying: DeploymentOptions, _ file: DeployFile,
     _ observer: any TransferObserver
   ) throws(ClientFailure) {
     guard case .path(let path) = dest, options.format == .automatic || options.format == .archive else {
@@ -51,12 +52,13 @@ struct TreeSwitcher: Sendable {
     }
     do {
       local = try LocalPaths(
-        excluded: options.exclude, disposable: deploying.disposable, shared: deploying.shared)
+        excluded: options.exclude, disposable: deploying.disposable, shared: deploying.shared, file: file)
     } catch {
       throw ClientFailure(.refused, "\(error)")
     }
     allowsSetID = options.format == .archive
-    hasCheck = deploying.check != nil
+    hasCheck = deploying.check != nil || [deploying.flags, file].contains { ($0.check ?? $0.migrate) != nil }
+    obeysDeployFile = deploying.obeysDeployFile
     readsEverything = options.cache.readsEverything
     (self.path, keptTrees, isGuarded, self.observer) = (
       path, deploying.keptTrees, options.deletions == .guarded, observer
@@ -216,6 +218,13 @@ struct TreeSwitcher: Sendable {
       hasRemoved = true
     }
     return hasRemoved
+  }
+
+  /// Blocks.
+  func prepareShared(in deployment: Deployment) throws {
+    let links = SharedLinks(deployment: deployment, shared: local.shared)
+    try links.prepare()
+    if obeysDeployFile { try links.moveData(warn: observer.warn) }
   }
 
   func linkShared(into tree: String, of deployment: Deployment) throws {

@@ -93,7 +93,7 @@ extension Publish: ShortHelpCommand {
 extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared",
+    "--service", "--remove", "--once", "--allow", "--check", "--exec", "--health", "--shared",
     "--disposable", "--name",
     "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]

@@ -45,9 +45,18 @@ struct Deploy: AsyncParsableCommand {
   @OptionGroup(title: "Source") var source: DeploymentSource
   @Option(
     help: ArgumentHelp(
+      "Obey each version's .streamdiffdeploy, and so run its publisher's commands.", valueName: "deploy-file"),
+    completion: .list(["deploy-file"]))
+  var allow: String?
+  @Option(
+    help: ArgumentHelp(
       "Run before a switch, with the new tree in $STREAMDIFF_TREE. A failure prevents the switch.",
       valueName: "command"))
   var check: String?
+  @Option(
+    help: ArgumentHelp(
+      "Run after --check, in this machine's turn. A rollback skips it.", valueName: "command"))
+  var migrate: String?
   @Option(help: ArgumentHelp("Run after a switch. A failure undoes the switch.", valueName: "command"))
   var exec: String?
   @Option(
@@ -137,7 +146,10 @@ struct Deploy: AsyncParsableCommand {
     if stopOnMassDeletion, deleteAnyway {
       throw ValidationError("--stop-on-mass-deletion and --delete-anyway contradict each other")
     }
-    let needsCommand = exec == nil && check == nil && health == nil && (!service || reset)
+    if let allow, allow != "deploy-file" {
+      throw ValidationError("--allow '\(printable(allow.utf8.prefix(80)))': this command takes deploy-file")
+    }
+    let needsCommand = (exec ?? check ?? migrate ?? health ?? allow) == nil && (!service || reset)
     if needsCommand, execTimeout != nil || execGrace != nil {
       throw ValidationError(
         "--exec-\(execTimeout == nil ? "grace" : "timeout") needs --exec or --check, or --health")
@@ -160,7 +172,9 @@ struct Deploy: AsyncParsableCommand {
   /// The options that a service's `deploy` takes unchanged.
   private var forwarded: [String] {
     var list = ArgumentList()
+    list.add("--allow", allow)
     list.add("--check", check)
+    list.add("--migrate", migrate)
     list.add("--exec", exec)
     list.add("--health", health)
     list.add("--exec-timeout", execTimeout)
@@ -193,9 +207,15 @@ struct Deploy: AsyncParsableCommand {
     deployment.shared = shared
     deployment.disposable = disposable
     deployment.spread = spread?.duration ?? .zero
-    deployment.setCommands(check: check, exec: exec, health: health, timeout: execTimeout, grace: execGrace)
+    deployment.obeysDeployFile = allow != nil
+    deployment.flags.check = check
+    deployment.flags.migrate = migrate
+    deployment.flags.exec = exec
+    deployment.flags.health = health
+    deployment.flags.execTimeout = execTimeout?.duration
+    deployment.grace = execGrace?.duration ?? .seconds(20)
     deployment.name = name
-    deployment.rollsBackOnFailure = exec != nil || health != nil
+    deployment.rollsBackOnFailure = (exec ?? health ?? allow) != nil
     deployment.isUnattended = singleRun == nil
     deployment.keepsHolds = keepsHolds
     deployment.fallsBack = true

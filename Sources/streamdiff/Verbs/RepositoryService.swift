@@ -60,7 +60,7 @@ struct RepositoryService {
       return .unknown(reason: "it cannot read the repository")
     case .success, .failure: return .noVersion
     }
-    let hasCommand = command.value(of: "--exec") != nil || command.value(of: "--health") != nil
+    let hasCommand = ["--exec", "--health", "--allow"].contains { command.value(of: $0) != nil }
     let end = ContinuousClock.now + Self.timeout
     while .now < end {
       if content.isLive(at: command.destination, afterCommand: hasCommand) {

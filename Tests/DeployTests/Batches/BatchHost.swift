@@ -172,7 +172,7 @@ struct BatchHost {
     case .approve: site.activated = site.current
     case .prune(let previous): trees.prune(keeping: [site.current?.name, site.activated?.name, previous])
     case .discard: trees.next = nil
-    case .delay, .giveWay, .prepare, .finish: break
+    case .migrate, .delay, .giveWay, .prepare, .finish: break
     }
     return .done
   }

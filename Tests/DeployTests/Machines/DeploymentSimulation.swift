@@ -298,6 +298,7 @@ struct DeploymentSimulation {
     case .fallBack: try require(false, "the machine falls back although its settings forbid that")
     case .prune(let previous): try prune(keeping: [disk.current?.name, disk.activated?.name, previous])
     case .awaitTurn, .approve: try require(false, "the machine takes turns without a rollout")
+    case .migrate: try require(false, "the machine migrates without a command")
     case .prepare, .finish: break
     }
     return .done

@@ -2,7 +2,9 @@ import StreamDiffCore
 
 extension EntryPoints {
   /// Patterns of `--exclude` and paths of `--path`, matched against names from a disk or a peer.
-  static let selection = [exclusions, excludeFile, secretFile, holdLifts, pathSelection, topModes]
+  static let selection = [
+    exclusions, excludeFile, secretFile, holdLifts, deployFile, pathSelection, topModes,
+  ]
 
   /// Takes patterns as parts, and a path as the last one.
   static let exclusions = EntryPoint(

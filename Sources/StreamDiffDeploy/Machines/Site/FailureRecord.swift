@@ -1,17 +1,20 @@
 package import StreamDiffCore
 
-/// The failures that must survive a restart, and for which the released files have no field.
+/// The failures and other facts that must survive a restart, and for which the released files have no field.
 ///
 ///     "SDFAIL01" | fields | CRC32C of all that, u32
 ///     field: number u8 | length u32 | value
 ///     1: content | tree text | reason text, repeated      2: empty, if the machine has last seen a halt
 ///     3: content | flags u8, for the good tree: 1 it was unhealthy, 2 it is withdrawn, 4 the machine has tried the rollback
 ///     4: content, on which the machine holds at a server with another history      5: a `GroupSuccession`
+///     6: root | its deploy file, repeated      7: the highest version that the machine has run, u64
 ///
 /// A reader skips unknown fields, and the unknown end of a value, so a later release needs no further file. A writer drops them.
 /// A record without fields is an empty file.
 package struct FailureRecord: Hashable, Sendable {
-  private enum Field: UInt8 { case rejection = 1, halt, goodTree, held, succession }
+  private enum Field: UInt8 {
+    case rejection = 1, halt, goodTree, held, succession, deployFile, highestVersion
+  }
 
   /// What speaks against running the content of the good tree again.
   package struct Objections: OptionSet, Hashable, Sendable {
@@ -41,6 +44,10 @@ package struct FailureRecord: Hashable, Sendable {
   package var heldContent: MachineReport.Content?
   /// The groups that have failed for good, and their successors; `nil` if the machine has never heard of a forced group.
   package var succession: GroupSuccession?
+  /// The deploy files of the live tree, the good one and the target, by the roots of their versions.
+  package var deployFiles: [Digest: [UInt8]] = [:]
+  /// Zero on a machine that never migrates.
+  package var highestVersion: UInt64 = 0
   private var goodTree: GoodTree?
 
   package init() {}
@@ -64,6 +71,9 @@ package struct FailureRecord: Hashable, Sendable {
     if let goodTree { fields.append((.goodTree, goodTree.content.encode() + [goodTree.objections.rawValue])) }
     if let heldContent { fields.append((.held, heldContent.encode())) }
     if let succession { fields.append((.succession, succession.encode())) }
+    let files = deployFiles.map { $0.key.bytes + $0.value }.sorted { $0.lexicographicallyPrecedes($1) }
+    fields += files.map { (.deployFile, $0) }
+    if highestVersion > 0 { fields.append((.highestVersion, [UInt8](littleEndian: highestVersion))) }
     guard !fields.isEmpty else { return [] }
     var bytes = Self.magic
     for (field, value) in fields {
@@ -97,6 +107,10 @@ package struct FailureRecord: Hashable, Sendable {
       case .succession:
         guard let known = GroupSuccession(decoding: Array(value)) else { return nil }
         succession = known
+      case .deployFile:
+        guard let root = valueReader.digest() else { return nil }
+        deployFiles[root] = Array(value.dropFirst(Digest.byteCount))
+      case .highestVersion: highestVersion = valueReader.u64() ?? 0
       case nil: break
       }
     }

@@ -42,11 +42,19 @@ package struct FileHold: Hashable, Sendable {
   }
 
   /// The paths and the lines come first, because a report cuts a long message.
-  /// - Parameter destination: DEST, printable.
-  package func message(in destination: String) -> String {
+  /// - Parameters:
+  ///   - destination: DEST, printable.
+  ///   - obeysDeployFile: whether a line of the next version can share the path.
+  package func message(in destination: String, obeysDeployFile: Bool = false) -> String {
     let names = paths.prefix(2).map { MachineReport.fit($0, into: 50) }
     let list = names.joined(separator: ", ") + (paths.count > names.count ? " and more" : "")
     let isDirectory = Self.isDirectory(paths[0])
+    let lift = HoldLifts.advice(toLeave: patterns)
+    // No link can stand for the top of a tree.
+    if reason == .database, paths[0].elementsEqual("CURRENT".utf8) {
+      return "no version has the LevelDB at its top. For the publisher: to release without it, \(lift). "
+        + "On the machine: to keep it, stop the application, and move the database into a directory of its own"
+    }
     let cause =
       switch reason {
       case .database: "no version has its \(isDirectory ? "" : "SQLite ")database \(list)"
@@ -55,12 +63,16 @@ package struct FileHold: Hashable, Sendable {
       }
     let outcome = reason == .excludedDatabase ? "anyway (without it if it is locked)" : "without it"
     let path = printable(isDirectory ? Array(paths[0].dropLast()) : paths[0])
+    if obeysDeployFile, reason == .database {
+      return "\(cause). For the publisher: to keep it, add the line 'shared = \(printable(paths[0]))' to "
+        + ".streamdiffdeploy. To release without it, \(lift)"
+    }
     let flag =
       "--shared \(shellCommandLine([path]))" + (reason == .excludedDatabase ? " instead of --exclude" : "")
     // The pattern takes the journals along. After a name without an extension, it would match too much.
     let journals = reason != .unmovable && BytePath(paths[0]).name.contains(UInt8(ascii: ".")) ? "*" : ""
     let folder = shellCommandLine(["shared/\(printable(BytePath(paths[0]).parent))"])
-    return "\(cause). For the publisher: to release \(outcome), \(HoldLifts.advice(toLeave: patterns)). "
+    return "\(cause). For the publisher: to release \(outcome), \(lift). "
       + "On the machine: to keep it, stop the application, and give \(flag) after `cd \(shellCommandLine([destination])) && "
       + "mkdir -p \(folder) && mv -n \(shellCommandLine(["current/\(path)"]))\(journals) \(folder)`"
   }

@@ -13,7 +13,7 @@ extension OpenFile {
   private static let setSignal: Int32 = 10
 
   /// False also if the kernel does not tell. A network file system refuses a lease for other reasons too.
-  var isOpenForWriting: Bool { writers == .somebody && !DirectoryWatcher.isShared(self) }
+  package var isOpenForWriting: Bool { writers == .somebody && !DirectoryWatcher.isShared(self) }
 
   /// The kernel refuses a read lease exactly while some process has the file open for writing (fcntl(2)).
   var writers: Writers {
