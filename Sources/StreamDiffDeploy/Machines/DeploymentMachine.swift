@@ -134,7 +134,10 @@ package struct DeploymentMachine: PullMachine {
     case .keptTree(let version): target.keptVersion = version
     case .overtaken: target.isOvertaken = true
     case .deployFile(let file, let root): activation.live.keep(file, for: root)
-    case .output(let text, let stage, let content): activation.findings.note(text, of: stage, at: content)
+    case .output(let text, let stage, let content):
+      // A health check that prints something else each time must not cause a report each time.
+      if stage == .health, live.service.failure != nil || retries.failure?.content == content { return }
+      activation.findings.note(text, of: stage, at: content)
     case .succession(let known): source.succession = known
     case .warning(let finding): warnings.note(finding)
     }

@@ -184,7 +184,7 @@ def test_health_checks_that_leave_processes_behind_keep_a_limited_number_of_pipe
         with BackgroundCommand(tmp_path, "deploy", name, "dest", "--health", health, server=server) as deploy:
             for count in (40, 80):
                 deploy.wait_until(lambda count=count: len(left()) >= count, f"{count} checks")
-            assert all(map(is_running, left())) and 64 <= pipes() < 75
+            assert all(map(is_running, left())) and pipes() < 10
     finally:
         for pid in left():
             os.kill(pid, signal.SIGKILL)
