@@ -12,6 +12,11 @@ package struct ReleaseRecord: Sendable {
       if case .success(let outcome) = wait { outcome } else { nil }
     }
 
+    /// Includes the failures that `--max-failures` has tolerated.
+    fileprivate var hasFailures: Bool {
+      stage.isHalted || outcome.map { $0.gate.verdict != .done || $0.gate.failed > 0 } ?? false
+    }
+
     package var waitFailure: ClientFailure? {
       if case .failure(let failure) = wait { failure } else { nil }
     }
@@ -45,13 +50,12 @@ package struct ReleaseRecord: Sendable {
 
   /// The output of the commands that have failed on the channels that the job has waited for.
   package var failedCommands: [(failure: MachineReport.Failure, machines: [String])] {
-    steps.flatMap { $0.outcome?.gate.status.failedCommands ?? [] }
+    steps.filter(\.hasFailures).flatMap { $0.outcome?.gate.status.failedCommands ?? [] }
   }
 
   /// The version whose migration outlasts a release that has failed, or a rollback.
   package var lastingMigration: UInt64? {
-    let hasFailed =
-      failure != nil || steps.contains { $0.stage.isHalted || $0.outcome?.gate.verdict ?? .done != .done }
+    let hasFailed = failure != nil || steps.contains(where: \.hasFailures)
     return steps.flatMap { step -> [UInt64] in
       let own = step.stage.version.number
       let migrated = step.outcome?.gate.status.machines.map(\.held.report.migratedVersion) ?? []

@@ -21,7 +21,7 @@ struct FailedCommands: Sendable {
     list.append((machine, failure))
     if list.count > Self.machinesPerKeyspace {
       // A common failure must not displace a rare one.
-      let repeated = list.firstIndex { entry in list.count { $0.failure == entry.failure } > 1 }
+      let repeated = list.firstIndex { entry in list.count { $0.failure.output == entry.failure.output } > 1 }
       list.remove(at: repeated ?? 0)
     }
     entries[machine.keyspace] = list
