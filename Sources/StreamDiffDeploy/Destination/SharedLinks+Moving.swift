@@ -13,7 +13,8 @@ extension SharedLinks {
     for entry in shared {
       guard let status = try? tree.status(of: entry.path),
         [S_IFREG, S_IFDIR].contains(status.st_mode & S_IFMT),
-        status.isDirectory || !Self.isDatabaseInUse(entry.path, in: tree)
+        status.isDirectory
+          ? (try? tree.names(in: entry.path))?.isEmpty != true : !Self.isDatabaseInUse(entry.path, in: tree)
       else { continue }
       let place: [UInt8] = Deployment.shared.utf8 + entry.path
       // A pull that was killed may have left the link.

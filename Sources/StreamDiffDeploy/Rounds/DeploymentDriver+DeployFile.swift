@@ -50,7 +50,7 @@ extension DeploymentDriver {
   {
     let record = machine.site.record
     var file = deployFile(of: content, record)
-    let live = deployFile(of: machine.live.content, record).shared
+    let live = Self.paths(deployFile(of: machine.live.content, record).shared, apartFrom: deploying.shared)
     let remembered = await FileThreads.run { SharedLinks.remembered(at: self.site.path) }
     file.shared = Self.paths(file.shared, apartFrom: deploying.shared)
     let earlier = endsSharing ? Self.paths(remembered, apartFrom: live) : remembered + live

@@ -39,6 +39,11 @@ struct StandingRefusal: Sendable {
 
 /// Finds the reasons for which a version that has arrived must not go live.
 extension PullRound {
+  func standingRefusal() async -> StandingRefusal? {
+    guard let known = driver.standingRefusal.withLock({ $0 }) else { return nil }
+    return await FileThreads.run { known.applies(to: machine) } ? known : nil
+  }
+
   func noteRefusal(_ error: any Error, paths: [[UInt8]]) async {
     let refusal = await FileThreads.run { StandingRefusal(error, of: machine, paths: paths, at: trees.path) }
     driver.standingRefusal.withLock { $0 = refusal }

@@ -27,6 +27,7 @@ struct PullRound: Sendable {
   private var keptEdits: TreeEdits?
   /// The content whose deploy file `resolve` has read, and what is wrong with that file.
   private var fileReading: (content: ReleasedContent?, fault: UnfitVersion?)?
+  private var standing: StandingRefusal?
   private(set) var pulled: PullResult?
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
@@ -62,10 +63,7 @@ struct PullRound: Sendable {
       if !action.keepsCacheInMemory { await driver.site.saveCache() }
       try await adoptDeployFile(for: action)
       if action == .resolve { return try await resolve() }
-      if case .build = action {
-        let (known, machine) = (driver.standingRefusal.withLock { $0 }, machine)
-        if let known, await FileThreads.run({ known.applies(to: machine) }) { throw known.error }
-      }
+      if case .build = action, let standing { throw standing.error }
       let deployment = try await driver.site.locked()
       do { return try await deploy(action, in: deployment) } catch {
         let held = deployment.incoming?.heldPaths.withLock { $0 } ?? []
@@ -125,24 +123,32 @@ struct PullRound: Sendable {
     }
     if let reader {
       try await source.startTransfer()
-      // Without a known version, only a session tells what the content is, and that depends on the shared paths.
-      if reader.content == nil || !trees.obeysDeployFile {
-        root = try await building(trees) { try await $0.root() }
-      }
-      for _ in 0..<2
-      where trees.obeysDeployFile && (root == nil || fileReading?.content != machine.target.content) {
-        fileReading = (machine.target.content, nil)
-        do { try await driver.readDeployFile(of: machine.target.content, from: reader) } catch let fault
-          as UnfitVersion
-        {
-          fileReading?.fault = fault
-        }
-        try await adoptDeployFile(for: .check)
-        root = try await building(trees) { try await $0.root() }
-      }
+      standing = await standingRefusal()
+      if standing == nil { try await findRoot(of: reader) }
+      // A session may have had to tell what the content is.
+      if standing == nil, reader.content == nil { standing = await standingRefusal() }
       if position == nil { position = try await reader.position() }
     }
     return .resolved(hasTarget: reader != nil, position, freeBytes: await driver.site.freeBytes())
+  }
+
+  /// Reads the deploy file first, because the root leaves out the shared paths.
+  private mutating func findRoot(of reader: VersionReader) async throws {
+    // Without a known version, only a session tells what the content is, and that too depends on the shared paths.
+    if reader.content == nil || !trees.obeysDeployFile {
+      root = try await building(trees) { try await $0.root() }
+    }
+    for _ in 0..<2
+    where trees.obeysDeployFile && (root == nil || fileReading?.content != machine.target.content) {
+      fileReading = (machine.target.content, nil)
+      do { try await driver.readDeployFile(of: machine.target.content, from: reader) } catch let fault
+        as UnfitVersion
+      {
+        fileReading?.fault = fault
+      }
+      try await adoptDeployFile(for: .check)
+      root = try await building(trees) { try await $0.root() }
+    }
   }
 
   /// Replaces the reader of a version that has failed here by that of the channel's last good one.

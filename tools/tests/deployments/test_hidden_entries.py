@@ -20,20 +20,24 @@ def fleet(server, tmp_path, monkeypatch):
         yield running
 
 
-def test_directories_arrive_and_hidden_files_are_named_once(fleet, tmp_path):
+def test_directories_arrive_and_a_change_of_a_hidden_file_fails_the_release(fleet, tmp_path):
+    write_tree(fleet.site, {"storage/terms.txt": b"old"})
     fleet.publish("one")
     fleet.deploy("web", "stable", "--shared=storage")
     storage = tmp_path / "web/current/storage"
-    assert os.listdir(storage / "framework/views") == [] and "--shared" not in command("status", "site").stdout
+    assert os.listdir(storage / "framework/views") == []
+    assert "--shared hides files of the version on web: storage/terms.txt" in command("status", "site").stdout
 
     write_tree(storage, {"terms.txt": b"the application's"})
+    write_tree(fleet.site, {"storage/cache/.keep": b""})
+    assert "--shared" not in fleet.publish("two").stderr and (storage / "cache").is_dir()
     write_tree(fleet.site, {"storage/terms.txt": b"new"})
-    assert "--shared hides files of the version on web: storage/terms.txt" in fleet.publish("two").stderr
-    assert "storage/terms.txt" in command("status", "site").stdout
-    assert "--shared" not in fleet.publish("three").stderr
-    write_tree(fleet.site, {"storage/terms.txt": b"newer", "storage/cache/.keep": b""})
-    assert "storage/terms.txt" in fleet.publish("three").stderr
-    assert (storage / "terms.txt").read_bytes() == b"the application's" and (storage / "cache").is_dir()
+    for page in ("two", "three"):
+        failed = fleet.publish(page, code=1)
+        assert "it changes storage/terms.txt" in failed.stdout + failed.stderr and fleet.live("web") == "two"
+    (fleet.site / "storage/terms.txt").unlink()
+    fleet.publish("three")
+    assert (storage / "terms.txt").read_bytes() == b"the application's" and fleet.live("web") == "three"
 
 
 def test_a_link_or_a_file_in_the_way_gets_only_a_warning(fleet, tmp_path):

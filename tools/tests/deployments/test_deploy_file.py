@@ -1,0 +1,261 @@
+"""What a machine does with the `.streamdiffdeploy` of a version."""
+
+import contextlib
+import os
+import signal
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from background_command import BackgroundCommand
+from deployed_machine import Machine, release
+from idle_costs import change_times
+from local_files import write_tree
+from streamdiff_tools import run, run_json, wait_until
+
+ALLOW = "--allow=deploy-file"
+
+
+class Site(Machine):
+    """Has no commands of its own. Those of `logging` write to `log`."""
+
+    def commands(self):
+        return []
+
+    def logging(self, *names, mark=""):
+        log = self.work / "log"
+        return [f"{name} = echo {name}{mark}-$(cat app/number) >> {log}; test ! -e app/fail-{name}" for name in names]
+
+    def ship(self, number, lines, files=None):
+        files = release(number) | {"app/number": b"%d" % number} | (files or {})
+        if lines is not None:
+            files[".streamdiffdeploy"] = "\n".join(lines).encode()
+        return self.publish(files)["version"]
+
+    def once(self, *flags, code=0):
+        return run("deploy", self.keyspace, self.dest, "--once", *self.source, *flags, server=self.server, code=code)
+
+    def take_log(self):
+        log = self.work / "log"
+        words = log.read_text().split() if log.exists() else []
+        log.unlink(missing_ok=True)
+        return words
+
+    def number(self):
+        return int((self.current / "app/number").read_text())
+
+
+@pytest.fixture
+def site(server, tmp_path):
+    with Site(tmp_path, server) as machine:
+        yield machine
+
+
+@pytest.fixture(params=["server", "repository"])
+def any_site(request, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    with Site(tmp_path, server if request.param == "server" else None) as machine:
+        yield machine
+
+
+@pytest.mark.parametrize("selection", [[], ["--path=app"], ["--exclude=.*"]], ids=str)
+def test_a_machine_runs_the_commands_of_the_file_only_with_consent(any_site, selection):
+    site = any_site
+    lines = [*site.logging("check", "migrate", "exec", "health"), "shared = app/uploads"]
+    site.ship(1, lines)
+    assert "--allow deploy-file" in site.once(*selection, code=1).stderr and not site.current.exists()
+    site.once(ALLOW, "--dry-run", *selection)
+    assert site.take_log() == []
+    site.once(ALLOW, *selection)
+    assert site.take_log() == ["check-1", "migrate-1", "exec-1", "health-1"]
+    assert (site.current / "app/uploads").resolve() == site.dest / "shared/app/uploads"
+    site.once(ALLOW, *selection)
+    assert site.take_log() == []
+
+    site.ship(2, lines)
+    site.once(ALLOW, f"--exec=echo own >> {site.work}/log", *selection)
+    assert site.take_log() == ["check-2", "migrate-2", "own", "health-2"]
+    site.move(1)
+    site.once(ALLOW, *selection)
+    assert site.take_log() == ["check-1", "exec-1", "health-1"]
+
+
+def test_without_consent_the_paths_have_no_effect(site):
+    site.ship(1, [])
+    site.once()
+    write_tree(site.current, {"uploads/a": b"a", "tmp/b": b"b"})
+    site.ship(2, ["shared = uploads", "disposable = tmp/"])
+    site.once()
+    site.ship(3, ["shared = uploads", "disposable = tmp/", *site.logging("check")])
+    site.once("--exec=true")
+    assert site.number() == 3 and site.take_log() == [] and not (site.dest / "shared").exists()
+    assert (site.current / "uploads/a").exists() and (site.current / "tmp/b").exists()
+
+
+def test_each_way_back_has_a_restart(site):
+    site.ship(1, None)
+    site.once(ALLOW)
+    site.ship(2, site.logging("exec", mark="A"), {"app/fail-exec": b""})
+    site.once(ALLOW, code=1)
+    assert site.take_log() == ["execA-2", "execA-1"] and site.number() == 1
+    site.ship(3, site.logging("exec", mark="B"))
+    site.once(ALLOW)
+    site.ship(4, site.logging("exec", mark="C"), {"app/fail-exec": b""})
+    site.once(ALLOW, code=1)
+    assert site.take_log() == ["execB-3", "execC-4", "execB-3"]
+    site.move(1)
+    site.once(ALLOW)
+    assert site.take_log() == ["execB-1"]
+    site.ship(5, [])
+    site.once(ALLOW)
+    assert site.take_log() == [] and site.number() == 5
+
+
+def test_a_restarted_machine_runs_the_saved_file_and_not_that_of_its_tree(site):
+    site.flags = [ALLOW]
+    site.ship(1, site.logging("exec", "health"))
+    site.sync()
+    site.result(1)
+    site.kill()
+    (site.current / ".streamdiffdeploy").unlink()
+    (site.current / ".streamdiffdeploy").write_text("\n".join(site.logging("exec", "health", mark="Edited")))
+    site.take_log()
+    site.sync()
+    site.result(1)
+    site.wait((site.work / "log").exists, "a health check")
+    site.kill()
+    assert set(site.take_log()) == {"health-1"}
+
+
+@pytest.mark.parametrize("line", ["shared = ../outside", "restart = now"])
+def test_an_invalid_file_fails_its_version(site, line):
+    site.ship(1, [])
+    site.once(ALLOW)
+    site.ship(2, ["# settings", line])
+    assert ".streamdiffdeploy is invalid: line 2" in site.once(ALLOW, code=1).stderr and site.number() == 1
+
+
+def test_a_link_of_the_version_leads_no_shared_path_outside(site, tmp_path):
+    outside = write_tree(tmp_path / "outside", {"data/a": b"a"})
+    source = write_tree(tmp_path / "linked", {"app/number": b"1"})
+    (source / "var").symlink_to(outside)
+    site.publish_from(source)
+    site.once(ALLOW)
+    write_tree(source, {".streamdiffdeploy": b"shared = var/data"})
+    site.publish_from(source)
+    site.once(ALLOW, code=1)
+    assert not (outside / "data").is_symlink() and os.listdir(outside) == ["data"]
+
+
+def test_a_path_moves_when_it_becomes_shared_and_stays_when_that_ends(any_site):
+    site = any_site
+    site.ship(1, [])
+    site.once(ALLOW)
+    write_tree(site.current, {"uploads/a": b"a", "app/local.conf": b"conf"})
+    sharing = ["shared = uploads", "shared = app/local.conf"]
+    site.ship(2, [*sharing, "check = false"])
+    site.once(ALLOW, code=1)
+    assert (site.dest / "shared/uploads/a").samefile(site.current / "uploads/a")
+    site.ship(3, sharing)
+    site.once(ALLOW)
+    for version in (1, 3):
+        site.move(version)
+        site.once(ALLOW)
+        assert site.number() == version and (site.current / "app/local.conf").read_bytes() == b"conf"
+        assert (site.dest / "shared/uploads/a").samefile(site.current / "uploads/a")
+
+    site.ship(4, sharing[1:], {"uploads/b": b"b"})
+    site.once(ALLOW)
+    assert os.listdir(site.current / "uploads") == ["b"] and os.listdir(site.dest / "shared/uploads") == ["a"]
+    site.ship(5, sharing, {"uploads/b": b"b"})
+    assert "Do not overwrite" in site.once(ALLOW, code=5).stderr and site.number() == 4
+
+
+def test_a_rollback_keeps_a_path_that_was_shared_from_its_start(site):
+    site.ship(1, [])
+    site.once(ALLOW)
+    site.ship(2, ["shared = uploads"])
+    site.once(ALLOW)
+    write_tree(site.current, {"uploads/a": b"a"})
+    site.move(1)
+    site.once(ALLOW)
+    assert (site.current / "uploads/a").exists()
+    site.ship(3, [])
+    site.once()
+    assert site.number() == 3 and (site.current / "uploads/a").exists()
+
+
+@pytest.mark.parametrize("mode", ["delete", "wal"])
+def test_a_database_moves_only_when_it_is_closed(site, mode):
+    site.ship(1, [])
+    site.once(ALLOW)
+    with contextlib.closing(sqlite3.connect(site.current / "shop.db", isolation_level=None)) as database:
+        database.executescript(f"pragma journal_mode={mode}; create table t(a); insert into t values(7)")
+        site.ship(2, [])
+        assert "'shared = shop.db'" in site.once(ALLOW, code=5).stderr
+        site.ship(3, ["shared = shop.db"])
+        assert "stop the application" in site.once(ALLOW, code=5).stderr
+        assert not (site.current / "shop.db").is_symlink()
+    site.once(ALLOW)
+    with contextlib.closing(sqlite3.connect(site.dest / "shared/shop.db")) as database:
+        assert database.execute("select a from t").fetchall() == [(7,)] and site.number() == 3
+
+
+def test_a_crashed_database_moves_with_its_log(site):
+    site.ship(1, [])
+    site.once(ALLOW)
+    with contextlib.closing(sqlite3.connect(site.work / "shop.db", isolation_level=None)) as database:
+        database.executescript("pragma journal_mode=wal; create table t(a); insert into t values(7)")
+        write_tree(site.current, {path.name: path.read_bytes() for path in site.work.glob("shop.db*")})
+    site.ship(2, ["shared = shop.db"])
+    site.once(ALLOW)
+    with contextlib.closing(sqlite3.connect(site.current / "shop.db")) as database:
+        assert database.execute("select a from t").fetchall() == [(7,)]
+
+
+def test_disposable_covers_no_database_and_no_excluded_file(site):
+    site.ship(1, [])
+    site.once(ALLOW, "--exclude=.env")
+    files = {".env": b"secret", "stale.js": b"", "tmp/a": b"a", "index/CURRENT": b"1", "index/LOCK": b""}
+    write_tree(site.current, files)
+    with contextlib.closing(sqlite3.connect(site.current / "tmp/shop.db")) as database:
+        database.execute("create table t(a)")
+    site.ship(2, ["disposable = *"])
+    assert "tmp/shop.db" in site.once(ALLOW, "--exclude=.env", code=5).stderr
+    (site.current / "tmp/shop.db").unlink()
+    site.once(ALLOW, "--exclude=.env")
+    assert [name for name in files if (site.current / name).exists()] == [".env", "index/CURRENT", "index/LOCK"]
+
+
+def test_a_held_machine_is_idle_until_its_files_change(site):
+    site.flags = [ALLOW, "--interval=1s"]
+    site.ship(1, [])
+    site.sync()
+    site.result(1)
+    with contextlib.closing(sqlite3.connect(site.current / "shop.db")) as database:
+        database.execute("create table t(a)")
+    site.ship(2, site.logging("check"))
+    site.says("no version has its SQLite database")
+
+    def reports():
+        return run_json("status", server=site.server)["counters"]["rollout_reports_received"]
+
+    before, enough = change_times(site.dest), reports() + 6
+    site.wait(lambda: reports() >= enough, "six reports")
+    assert change_times(site.dest) == before and site.take_log() == []
+    (site.current / "shop.db").unlink()
+    site.result(2)
+
+
+def test_a_service_that_inherits_the_output_outlives_deploy(site, tmp_path):
+    service = f"until test -e {tmp_path}/go; do sleep 0.05; done; echo serving; touch {tmp_path}/alive"
+    site.ship(1, [f"exec = ({service}) & echo $! > {tmp_path}/pid"])
+    with BackgroundCommand(tmp_path, "deploy", site.keyspace, site.dest, "--once", ALLOW, server=site.server) as deploy:
+        try:
+            assert deploy.process.wait(90) == 0
+            (tmp_path / "go").touch()
+            wait_until(lambda: (tmp_path / "alive").exists() and "serving" in deploy.stderr.read_text(), 60, "output")
+        finally:
+            with contextlib.suppress(OSError):
+                os.kill(int(Path(tmp_path, "pid").read_text()), signal.SIGKILL)
