@@ -16,7 +16,15 @@ extension PullRound {
     if !deployment.isInterrupted { await surveyDatabases() }
   }
 
-  func linkSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
+  mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
+    // A round that is due already links the tree itself, or else comes here again.
+    guard driver.source.following?.news.withLock(\.changes) == source.changes else { return .done }
+    // The transfer's time ends here.
+    endTransfer()
+    return await linkSpare(trees, in: deployment)
+  }
+
+  private func linkSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
     // A new version needs the spare tree, and would only have to link it again.
     let kept = await FileThreads.run { (try? deployment.deployedTrees()) ?? [] }
     let running = machine.site.current?.offer.content.version ?? 0

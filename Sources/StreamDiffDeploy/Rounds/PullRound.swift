@@ -397,14 +397,6 @@ struct PullRound: Sendable {
     await trees.carryLateFiles(of: tree, isFirstLook: isFirstLook, in: deployment)
   }
 
-  private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
-    // A round that is due already links the tree itself, or else comes here again.
-    guard driver.source.following?.news.withLock(\.changes) == source.changes else { return .done }
-    // The transfer's time ends here.
-    endTransfer()
-    return await linkSpare(trees, in: deployment)
-  }
-
   private var currentTree: DeployedTree? {
     guard let current = machine.live.current,
       let root = seal?.root ?? current.offer.content.root

@@ -229,6 +229,26 @@ def test_a_kill_between_the_move_and_the_switch_hides_nothing(once, is_withdrawn
     assert read_tree(once.current) == release(number) | own and not set_aside(once)
 
 
+def test_a_displaced_file_returns_after_a_kill_right_after_the_switch(once):
+    once.deploy(1)
+    own = {"settings": b"mine"}
+    write_tree(once.current, own)
+    once.deploy(release(2) | {"settings": b"theirs"})
+    once.publish(3)
+    assert traced(once, "-Psettings", "-einject=renameat:signal=KILL").returncode
+    assert read_tree(once.current) == release(3)
+    move(once, 3)
+    assert read_tree(once.current) == release(3) | own and not set_aside(once)
+
+
+def test_the_hold_for_a_leveldb_at_the_top_does_not_advise_to_share_it(once):
+    once.deploy(1)
+    write_tree(once.current, {"CURRENT": b"MANIFEST-1", "LOCK": b"", "MANIFEST-1": b"data"})
+    once.publish(2)
+    message = run(*once.arguments(), server=once.server, code=5).stderr
+    assert "a directory of its own" in message and "--shared" not in message
+
+
 @pytest.mark.parametrize("error", ["EINVAL", "EXDEV"])
 def test_a_directory_that_cannot_be_exchanged_moves_later_or_holds(once, error):
     """NFS exchanges nothing, and overlayfs moves no directory of an image's layer."""

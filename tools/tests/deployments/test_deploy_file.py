@@ -12,9 +12,12 @@ from background_command import BackgroundCommand
 from deployed_machine import Machine, release
 from idle_costs import change_times
 from local_files import write_tree
-from streamdiff_tools import run, run_json, wait_until
+from shared_server import own_keyspace
+from streamdiff_tools import Server, run, run_json, wait_until
 
 ALLOW = "--allow=deploy-file"
+
+server = own_keyspace
 
 
 class Site(Machine):
@@ -79,6 +82,24 @@ def test_a_machine_runs_the_commands_of_the_file_only_with_consent(any_site, sel
     site.move(1)
     site.once(ALLOW, *selection)
     assert site.take_log() == ["check-1", "exec-1", "health-1"]
+
+
+def test_a_machine_of_a_mirror_obeys_the_file(site, tmp_path):
+    site.ship(1, site.logging("migrate", "exec"))
+    with Server(tmp_path / "mirror") as mirror:
+        route = ["--from", site.server.address, "--to", mirror.address, "--keyspace", site.keyspace]
+        run("mirror", *route, "--at", "stable", "--tag", "stable")
+        run("deploy", site.keyspace, site.dest, "--once", ALLOW, server=mirror)
+    assert site.take_log() == ["migrate-1", "exec-1"]
+
+
+def test_a_keyspace_without_versions_has_a_deploy_file_too(site, tmp_path):
+    for mark in "AB":
+        lines = "\n".join([*site.logging("exec", mark=mark), "shared = data"]).encode()
+        files = {"app/number": b"1", "data/.keep": b"", ".streamdiffdeploy": lines}
+        run("push", write_tree(tmp_path / "plain", files), server=site.server)
+        site.once(ALLOW, "--or-newest")
+        assert site.take_log() == [f"exec{mark}-1"] and (site.current / "data").is_symlink()
 
 
 def test_without_consent_the_paths_have_no_effect(site):
