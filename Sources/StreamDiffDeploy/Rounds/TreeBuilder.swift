@@ -160,7 +160,8 @@ struct TreeBuilder {
     let isEqual =
       bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
     let keepsEdits = trees.keepsEdits && !options.cache.readsEverything
-    let isIntact = isEqual && current.matches(result.summary.root)
+    // A version that has failed may have shared a path of this one, which changes the root.
+    let isIntact = isEqual && (current.matches(result.summary.root) || keepsEdits && trees.obeysDeployFile)
     guard isIntact || keepsEdits else { return nil }
     let place = deployment.path(of: current)
     var inspection: TreeInspection?

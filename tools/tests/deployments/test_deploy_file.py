@@ -193,6 +193,21 @@ def test_a_path_moves_when_it_becomes_shared_and_stays_when_that_ends(any_site):
     assert "Do not overwrite" in site.once(ALLOW, code=5).stderr and site.number() == 4
 
 
+def test_a_failed_version_that_shares_a_path_does_not_restart_the_live_one(site):
+    site.flags = [ALLOW]
+    files = {"uploads/.gitkeep": b""}
+    site.ship(1, site.logging("exec"), files)
+    site.sync()
+    site.result(1)
+    site.ship(2, [*site.logging("exec"), "shared = uploads", "check = false"], files)
+    site.says("--check failed")
+    site.kill()
+    site.move(1)
+    site.sync()
+    site.result(1)
+    assert site.take_log() == ["exec-1"] and (site.current / "uploads").is_symlink()
+
+
 def test_a_rollback_keeps_a_path_that_was_shared_from_its_start(site):
     site.ship(1, [])
     site.once(ALLOW)
