@@ -62,6 +62,17 @@ extension PullRound {
         + "\(DeployFile.consentFlag), or its own --exec")
   }
 
+  /// A build moves the data of a path that becomes shared, and the path stays shared even if the version fails.
+  func requireUnchangedBeforeSharing(from reader: VersionReader, _ trees: TreeSwitcher) async throws {
+    guard trees.obeysDeployFile, !trees.isReturn, machine.live.current != nil else { return }
+    let remembered = await FileThreads.run { SharedLinks.remembered(at: trees.path) }
+    let known = remembered.compactMap { try? DeployFile.sharedPath($0) }
+    let added = trees.local.shared.filter { $0.isOfVersion && !known.contains($0.path) }
+    guard !added.isEmpty else { return }
+    let hidden = try await HiddenEntries(at: added, in: reader.keyspace, of: reader.client)
+    try await requireUnchanged(hidden, from: reader, trees)
+  }
+
   /// Refuses a release that adds or changes a file in a shared directory, since that file would never arrive.
   func requireUnchanged(_ hidden: HiddenEntries, from reader: VersionReader, _ trees: TreeSwitcher)
     async throws

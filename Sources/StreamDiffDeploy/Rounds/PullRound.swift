@@ -297,6 +297,7 @@ struct PullRound: Sendable {
   private mutating func build(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     guard let root, let reader else { preconditionFailure("a round builds before it has resolved") }
     (reused, proven, excludedFiles) = (nil, nil, nil)
+    try await requireUnchangedBeforeSharing(from: reader, trees)
     let preserved = machine.site.record.preserved
     let built = try await watchingTag(stops: true) { round in
       try await round.building(trees) {

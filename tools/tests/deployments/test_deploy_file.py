@@ -208,6 +208,16 @@ def test_a_failed_version_that_shares_a_path_does_not_restart_the_live_one(site)
     assert site.take_log() == ["exec-1"] and (site.current / "uploads").is_symlink()
 
 
+def test_a_version_that_would_hide_its_own_change_shares_nothing(site):
+    site.ship(1, [], {"static/a.css": b"old"})
+    site.once(ALLOW)
+    site.ship(2, ["shared = static"], {"static/a.css": b"new"})
+    assert "it changes static/a.css" in site.once(ALLOW, code=1).stderr
+    site.ship(3, [], {"static/a.css": b"new"})
+    site.once(ALLOW)
+    assert (site.current / "static/a.css").read_bytes() == b"new"
+
+
 def test_a_rollback_keeps_a_path_that_was_shared_from_its_start(site):
     site.ship(1, [])
     site.once(ALLOW)
