@@ -97,9 +97,14 @@ extension PullRound {
     let changed = files.filter { old[$0] != new[$0] }
     guard !changed.isEmpty else { return }
     let names = changed.prefix(3).map { MachineReport.fit($0, into: 70) }.joined(separator: ", ")
-    throw UnfitVersion(
-      reason:
-        "it changes \(names)\(changed.count > 3 ? " and more" : ""), which a shared directory hides: share only "
-        + "what the application writes, or leave these files out with \(ExcludeFile.ignoreFile)")
+    let isLeftOver =
+      trees.obeysDeployFile && driver.deploying.shared.isEmpty
+      && trees.local.shared.contains { !$0.isOfVersion && DeployFile.areNested($0.path, changed[0]) }
+    let advice =
+      isLeftOver
+      ? "an earlier version has shared it. To end that, release the `shared` line without this change, and then drop it"
+      : "share only what the application writes, or leave these files out with \(ExcludeFile.ignoreFile)"
+    let more = changed.count > 3 ? " and more" : ""
+    throw UnfitVersion(reason: "it changes \(names)\(more), which a shared directory hides: \(advice)")
   }
 }

@@ -218,6 +218,20 @@ def test_a_version_that_would_hide_its_own_change_shares_nothing(site):
     assert (site.current / "static/a.css").read_bytes() == b"new"
 
 
+def test_a_machine_says_how_to_end_the_sharing_of_a_failed_version(site):
+    old, new = {"static/a.css": b"old"}, {"static/a.css": b"new"}
+    site.ship(1, [], old)
+    site.once(ALLOW)
+    site.ship(2, ["shared = static", "check = false"], old)
+    site.once(ALLOW, code=1)
+    site.ship(3, [], new)
+    assert "an earlier version has shared it" in site.once(ALLOW, code=1).stderr
+    for number, lines, files in ((4, ["shared = static"], old), (5, [], new)):
+        site.ship(number, lines, files)
+        site.once(ALLOW)
+    assert (site.current / "static/a.css").read_bytes() == b"new"
+
+
 def test_a_rollback_keeps_a_path_that_was_shared_from_its_start(site):
     site.ship(1, [])
     site.once(ALLOW)
