@@ -291,6 +291,12 @@ package struct DeploymentMachine: PullMachine {
     guard hasTarget, !rules.isHeldByHalt else { return .finish(.noTarget(isComplete: !live.owesExec)) }
     if let end = endOfRollout() { return end }
     if let outcome = retries.pause(at: content, free: free, now: now) { return .finish(outcome) }
+    // A machine that has just got its consent has no good tree. An `exec` that runs nothing gives it one.
+    if !settings.restartsService, live.activated == nil, live.owesExec, live.liveExec == nil, !live.isOnTrial,
+      !live.isRunning(content)
+    {
+      return activation.postpone(content, channel: channel, &retries, now: now)
+    }
     if live.needsExec { activation.live.displaceGoodTree() }
     return fallback.start(forbidsLoss: source.forbidsLoss && !live.isRunning(content))
   }

@@ -133,6 +133,15 @@ def test_each_way_back_has_a_restart(site):
     assert site.take_log() == [] and site.number() == 5
 
 
+def test_a_machine_that_has_just_got_its_consent_can_switch_back(site):
+    site.ship(1, None)
+    site.once()
+    site.ship(2, site.logging("exec"), {"app/fail-exec": b""})
+    site.once(code=1)
+    site.once(ALLOW, code=1)
+    assert site.take_log() == ["exec-2", "exec-1"] and site.number() == 1
+
+
 def test_a_restarted_machine_runs_the_saved_file_and_not_that_of_its_tree(site):
     site.flags = [ALLOW]
     site.ship(1, site.logging("exec", "health"))
