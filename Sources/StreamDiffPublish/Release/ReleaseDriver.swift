@@ -213,7 +213,11 @@ package struct ReleaseDriver {
     lacksDeployFiles = positions.allSatisfy(\.lacksDeployFiles)
     guard isFirst else { return .read(positions, reports: reports) }
     record.holdsKeys = positions.contains(where: \.holdsKeys)
-    if source == nil, !lacksDeployFiles, let file = try await storedDeployFile(at: positions, reports) {
+    if source == nil, !lacksDeployFiles, var file = try await storedDeployFile(at: positions, reports) {
+      if machine.goal.isRollback {
+        file.bake = nil
+        if !rollsForward(at: positions) { file.migrate = nil }
+      }
       try adopt(file)
       if !listsAll, options.batches != nil || shipsCommands {
         reports = try await watcher.reports(listsAll: true)
@@ -231,7 +235,7 @@ package struct ReleaseDriver {
   private mutating func adopt(_ file: DeployFile) throws(ClientFailure) {
     let given = options
     deployFile = file
-    options = given.applying(file, isRollback: machine.goal.isRollback)
+    options = given.applying(file, isRollback: machine.goal.isRollback && file.migrate == nil)
     if let limit = options.exceededLimit { throw ClientFailure(.refused, limit) }
     let hasChosenSize = given.batchSize != nil || !given.usesDefaultPace
     if hasChosenSize && options.batchSize != given.batchSize
@@ -243,6 +247,14 @@ package struct ReleaseDriver {
     }
     machine = ReleaseMachine(
       machine.goal, on: machine.target, options, requiresTurns: given.batches != nil, hasReports: true)
+  }
+
+  /// Whether `rollback --to` names a later version, for which the machines may have to migrate.
+  private func rollsForward(at positions: [ChannelPosition]) -> Bool {
+    guard case .rollback(let selector?, _) = machine.goal, let position = positions.first,
+      let named = position.version, let version = position.find(selector)
+    else { return false }
+    return version.number > named
   }
 
   /// The file of the version to which a promotion or a rollback leads. A rollback falls back on that of the channel.

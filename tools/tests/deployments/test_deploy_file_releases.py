@@ -156,6 +156,14 @@ def test_machines_migrate_one_at_a_time(fleet, flags):
     assert steps(fleet) == [[step, name] for name in order for step in ("migrate", "exec")]
 
 
+def test_a_rollback_to_a_later_version_migrates_one_machine_at_a_time(fleet):
+    add_obeying(fleet, "a", "b")
+    write_migration(fleet, "true")
+    fleet.publish("two", to="site:canary")
+    assert pace(command("rollback", "site", "--to=v2", "--json")) == ("1", 0)
+    assert [step for step, _ in steps(fleet)] == ["migrate", "exec"] * 2
+
+
 def test_a_failed_migration_ends_the_release_before_any_switch(fleet):
     add_obeying(fleet, "a", "b", "c")
     write_migration(fleet, "echo duplicate column >&2; false")
