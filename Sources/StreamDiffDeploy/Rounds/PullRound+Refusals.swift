@@ -56,9 +56,17 @@ extension PullRound {
     // Most versions have no such file, which their tree shows without a request.
     let mayLack = !options.paths.isEmpty || trees.local.contains(Array(DeployFile.name.utf8))
     let isPresent = await FileThreads.run { PathText.exists("\(tree)/\(DeployFile.name)") }
-    guard mayLack || isPresent, try await incoming.deployFile()?.settings.hasCommands == true else { return }
+    var file: DeployFile?
+    if mayLack || isPresent { file = try await incoming.deployFile()?.settings }
+    let owner = file == nil ? "the live version's" : "its"
+    // A version without the file runs with the live one, which a pull with consent has saved.
+    if file == nil, let root = machine.live.content?.root {
+      file = machine.site.record.failures.deployFiles[root].flatMap { try? DeployFile(parsing: $0) }
+    }
+    guard file?.hasCommands == true else { return }
     throw UnfitVersion(
-      reason: "its \(DeployFile.name) has commands, which this machine may not run: give `deploy` the flag "
+      reason:
+        "\(owner) \(DeployFile.name) has commands, which this machine may not run: give `deploy` the flag "
         + "\(DeployFile.consentFlag), or its own --exec")
   }
 

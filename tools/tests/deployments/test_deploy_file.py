@@ -142,6 +142,14 @@ def test_a_machine_that_has_just_got_its_consent_can_switch_back(site):
     assert site.take_log() == ["exec-2", "exec-1"] and site.number() == 1
 
 
+def test_a_rollback_without_consent_does_not_skip_the_restart(site):
+    site.ship(1, None)
+    site.ship(2, site.logging("exec"))
+    site.once(ALLOW)
+    site.move(1)
+    assert "--allow deploy-file" in site.once(code=1).stderr and site.number() == 2
+
+
 def test_a_restarted_machine_runs_the_saved_file_and_not_that_of_its_tree(site):
     site.flags = [ALLOW]
     site.ship(1, site.logging("exec", "health"))
