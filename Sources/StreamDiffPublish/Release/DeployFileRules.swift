@@ -8,6 +8,10 @@ extension ReleaseOptions {
   package func applying(_ file: DeployFile, isRollback: Bool = false) -> ReleaseOptions {
     var options = self
     if usesDefaultPace, file.batch != .all { options.batchSize = batchSize ?? file.batch }
+    // A machine's turn may take this long for `migrate`, and again for the start.
+    if timeout == ReleaseOptions().timeout, let limit = file.execTimeout {
+      options.timeout = min(max(timeout, limit * 2), BatchPolicy.longestTime)
+    }
     guard !isRollback else { return options }
     if usesDefaultPace { options.bake = bake ?? file.bake }
     if file.migrate != nil {

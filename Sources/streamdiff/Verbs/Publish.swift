@@ -19,7 +19,8 @@ struct Publish: ReleaseCommand {
 
       In SOURCE/.streamdiffdeploy, `batch` and `bake` are the defaults of these flags, and --batch all ignores both. With \
       `migrate`, one machine switches at a time, and the first failure ends the release, whatever the flags say. If that \
-      file is invalid, or only the channel's version has it, the exit code is 5; an empty file removes its settings.
+      file is invalid, or only the channel's version has it, the exit code is 5; an empty file removes its settings. \
+      Twice its `exec-timeout` is the default of --timeout, if that is longer.
 
       A SOURCE that holds a token, this command's key or the key of its CA is refused with exit code 5, and so is one that \
       would delete more than half of the files. So are these dangers, unless --allow names them:

@@ -35,6 +35,13 @@ import Testing
     #expect(try policy(file, isRollback: true) == BatchPolicy(size: .percent(50)))
   }
 
+  @Test("a long `exec-timeout` raises the default time for a batch, and not one that the user has chosen")
+  func timeout() throws {
+    #expect(try policy("migrate = true\nexec-timeout = 1h")?.timeout == .seconds(7200))
+    #expect(try policy("migrate = true\nexec-timeout = 20s")?.timeout == .seconds(600))
+    #expect(try policy("batch = 1\nexec-timeout = 1h") { $0.timeout = .seconds(5) }?.timeout == .seconds(5))
+  }
+
   private func audience(_ change: (inout HeldReport) -> Void) -> DeployFileAudience {
     var report = MachineReport(name: "web")
     report.channel = "stable"
