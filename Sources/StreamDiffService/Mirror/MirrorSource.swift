@@ -37,26 +37,21 @@ struct MirrorSource: Sendable {
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
     let series = SessionSeries(options, requested: start.settings)
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await series.adapt(to: stream.call.link) }
-      if let channel {
-        group.addTask { try await channel.watch(on: replica) }
-        group.addTask {
-          try await sendRounds(of: channel, series, MirrorIdentity(group: identity.group), to: target)
-        }
-        try await group.next()
-        return
-      }
-      group.addTask { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) }
-      group.addTask { try await feed.followDeadlines(of: start.keyspace, on: replica, pool: pool) }
-      group.addTask {
+    if let channel {
+      return try await race(
+        { try await series.adapt(to: stream.call.link) },
+        { try await channel.watch(on: replica) },
+        { try await sendRounds(of: channel, series, MirrorIdentity(group: identity.group), to: target) })
+    }
+    try await race(
+      { try await series.adapt(to: stream.call.link) },
+      { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) },
+      { try await feed.followDeadlines(of: start.keyspace, on: replica, pool: pool) },
+      {
         try await sendRounds(
           after: position, feed, series, MirrorIdentity(group: identity.group),
           MirrorClock(target: attached.clock), replacesTarget: attached.isUnrelated)
-      }
-      try await group.next()
-    }
+      })
   }
 
   private func greet(as identity: MirrorIdentity, _ channel: MirroredChannel?) async throws {

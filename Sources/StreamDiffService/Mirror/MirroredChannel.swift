@@ -102,10 +102,9 @@ struct MirroredChannel: Sendable {
 
   /// Runs the copy of a version. A rollback must not wait for it, and so ends the call; the client then starts another.
   func unlessWithdrawn(_ copied: Reading, _ copy: @escaping @Sendable () async throws -> Void) async throws {
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await copy() }
-      group.addTask {
+    try await race(
+      copy,
+      {
         var latest = copied
         while !latest.hasWithdrawn(copied) {
           let index = latest.view.index
@@ -114,8 +113,6 @@ struct MirroredChannel: Sendable {
         }
         throw GRPCStatus(
           .unavailable, "channel \(tag) was rolled back during the copy of \(copied.version.number)")
-      }
-      try await group.next()
-    }
+      })
   }
 }

@@ -135,13 +135,10 @@ extension PeerNetwork {
       else {
         throw GRPCStatus(.unavailable, "the members have changed")
       }
-      try await withThrowingTaskGroup(of: Void.self) { group in
-        defer { group.cancelAll() }
-        group.addTask { try await self.receive(from: stream, link, appends) }
-        group.addTask { try await self.send(to: stream, link, appends) }
-        group.addTask { try await link.untilEnded() }
-        try await group.next()
-      }
+      try await race(
+        { try await self.receive(from: stream, link, appends) },
+        { try await self.send(to: stream, link, appends) },
+        { try await link.untilEnded() })
       end(link, "the peer has ended the connection")
     } catch {
       end(link, "\(error)")

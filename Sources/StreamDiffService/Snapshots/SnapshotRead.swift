@@ -76,17 +76,13 @@ final class SnapshotRead: Sendable {
   private func holdingLease<Value: Sendable>(
     progress: IdleTimeout?, _ body: @escaping @Sendable () async throws -> Value
   ) async throws -> Value {
-    try await withThrowingTaskGroup(of: Value.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await body() }
-      group.addTask { [self] in
+    try await race(
+      body,
+      { [self] in
         while true {
           try await Task.sleep(for: Self.checkPeriod)
           try catalog.renew(lease, on: manifest.index, idle: progress?.idle ?? .zero)
         }
-      }
-      guard let value = try await group.next() else { throw CancellationError() }
-      return value
-    }
+      })
   }
 }

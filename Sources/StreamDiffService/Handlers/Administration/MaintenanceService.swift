@@ -109,18 +109,15 @@ struct MaintenanceService: Sendable {
       let before = stateBytes + Int(StateFiles(of: replica.store)?.bufferedBytes ?? 0)
       let result = AsyncCondition<Result<Void, ReplicaError>?>(nil)
       replica.compact { failure in result.update { $0 = failure.map { .failure($0) } ?? .success(()) } }
-      try await withThrowingTaskGroup(of: Void.self) { group in
-        defer { group.cancelAll() }
-        group.addTask { try await result.waitUnlessCancelled { $0 }.get() }
-        group.addTask {
+      try await race(
+        { try await result.waitUnlessCancelled { $0 }.get() },
+        {
           while true {
             try await Task.sleep(for: Self.reportPeriod)
             try await stream.send(report(before: before).encode())
           }
-        }
-        group.addTask { try await stream.failWhenDraining() }
-        try await group.next()
-      }
+        },
+        { try await stream.failWhenDraining() })
       var last = report(before: before)
       last.space = await withCheckedContinuation { continuation in
         replica.refreshedView(of: nil) { view in

@@ -22,12 +22,9 @@ struct ScrubService: Sendable {
     do {
       let bytes = try await stream.request()
       _ = try ScrubRequest(decoding: bytes)
-      try await withThrowingTaskGroup(of: Void.self) { group in
-        defer { group.cancelAll() }
-        group.addTask { try await run(stream) }
-        group.addTask { try await stream.failWhenDraining() }
-        try await group.next()
-      }
+      try await race(
+        { try await run(stream) },
+        { try await stream.failWhenDraining() })
     } catch {
       throw RPCError(mapping: error)
     }

@@ -201,19 +201,15 @@ final class LeaderForwarding: Sendable {
 
   /// A distant leader gets the full timeout. One that has failed is given up as soon as the group has noticed that.
   func connect(to target: Redirect) async throws -> RPCClient {
-    try await withThrowingTaskGroup(of: RPCClient.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await self.dial(target) }
-      group.addTask { [currentLeader] in
+    try await race(
+      { try await self.dial(target) },
+      { [currentLeader] in
         try await Task.sleep(for: Self.leaderCheckDelay)
         while currentLeader.current?() == target.leader {
           try await Task.sleep(for: Self.leaderCheckInterval)
         }
         throw RPCError.unreachable("\(target.leader) does not respond")
-      }
-      guard let leader = try await group.next() else { throw CancellationError() }
-      return leader
-    }
+      })
   }
 
   private func dial(_ target: Redirect) async throws -> RPCClient {

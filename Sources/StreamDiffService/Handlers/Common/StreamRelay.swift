@@ -30,10 +30,7 @@ struct StreamRelay: Sendable {
         }
         // Sessions and mirrors, which have a head, continue through another member.
         if !opening.head.isEmpty {
-          group.addTask {
-            try await client.untilDraining()
-            throw ServerStream.shuttingDown
-          }
+          group.addTask { try await client.failWhenDraining() }
         }
         for try await isComplete in group where isComplete { return }
       }

@@ -324,19 +324,15 @@ struct VersionService: Sendable {
     let tag = VersionTag(request.tag)
     let before = try await history(of: name, tag: tag)
     if let action = loss?(request) { try await checkToken(of: stream.caller, for: action, in: name) }
-    let outcome = try await withThrowingTaskGroup(of: Outcome.self) { [request] group in
-      defer { group.cancelAll() }
-      group.addTask { try await change(request, before) }
-      group.addTask {
+    let outcome: Outcome = try await race(
+      { [request] in try await change(request, before) },
+      {
         while true {
           try await Task.sleep(for: Self.reportPeriod)
           try await stream.send(VersionChangeResponse(currentLog(of: name)).encode())
         }
-      }
-      group.addTask { try await stream.failWhenDraining() }
-      guard let outcome = try await group.next() else { throw CancellationError() }
-      return outcome
-    }
+      },
+      { try await stream.failWhenDraining() })
     let response = VersionChangeResponse(
       try await currentLog(of: name, tag: tag), version: outcome.version?.rawValue ?? 0,
       hasChanged: outcome.hasChanged,

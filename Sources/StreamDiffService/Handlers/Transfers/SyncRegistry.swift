@@ -222,14 +222,13 @@ public final class SyncRegistry: Sendable {
     sign: @escaping @Sendable () async throws -> Void = {}
   ) async throws -> Bool {
     guard let hasStarted = ticket.hasStarted else { return true }
-    return try await withThrowingTaskGroup(of: Bool.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await hasStarted.waitUnlessCancelled { $0 ? true : nil } }
-      group.addTask {
+    return try await race(
+      { try await hasStarted.waitUnlessCancelled { $0 ? true : nil } },
+      {
         try await call.untilDraining()
         throw ServerStream.shuttingDown
-      }
-      group.addTask {
+      },
+      {
         let start = ContinuousClock.now
         var lastSign = start
         while limit.map({ .now < start + $0 }) ?? true {
@@ -240,9 +239,7 @@ public final class SyncRegistry: Sendable {
           lastSign = .now
         }
         return false
-      }
-      return try await group.next() ?? false
-    }
+      })
   }
 
   private func evictIdleSession() async {
