@@ -70,16 +70,8 @@ final class LayerSink: SyncSink {
 }
 
 /// Hides the values of stored content, so that a session asks for no deltas: their bases would have to be downloaded.
-struct RecordsOnly: SyncContent {
+struct RecordsOnly: ContentWrapper {
   let content: RepositoryContent
-
-  var tree: MerkleTree { content.tree }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
 }
 
 extension LayerWriter {
