@@ -65,15 +65,10 @@ struct Member: AsyncParsableCommand {
     }
 
     func run(on connection: Connection) async throws {
-      do {
-        let new = try PeerAddress.list(members, option: "member add")
-        try await connection.withClient { client in
-          try await client.add(new)
-          if promote { try await patience.run(server) { try await client.promote(new.map(\.node)) } }
-          try await Member.show(client, json: server.json)
-        }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
+      let new = try PeerAddress.list(members, option: "member add")
+      try await changeMembers(on: connection) { client in
+        try await client.add(new)
+        if promote { try await patience.run(server) { try await client.promote(new.map(\.node)) } }
       }
     }
   }
@@ -90,13 +85,8 @@ struct Member: AsyncParsableCommand {
     @OptionGroup var patience: Patience
 
     func run(on connection: Connection) async throws {
-      do {
-        try await connection.withClient { client in
-          try await patience.run(server) { try await client.promote(nodes.ids) }
-          try await Member.show(client, json: server.json)
-        }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
+      try await changeMembers(on: connection) { client in
+        try await patience.run(server) { try await client.promote(nodes.ids) }
       }
     }
   }
@@ -111,15 +101,10 @@ struct Member: AsyncParsableCommand {
     @OptionGroup var nodes: Nodes
 
     func run(on connection: Connection) async throws {
-      do {
-        try await connection.withClient { client in
-          try nodes.check(among: try await client.members())
-          try await client.demote(nodes.ids)
-          try await Member.waitForFirstContacts(of: client)
-          try await Member.show(client, json: server.json)
-        }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
+      try await changeMembers(on: connection) { client in
+        try nodes.check(among: try await client.members())
+        try await client.demote(nodes.ids)
+        try await Member.waitForFirstContacts(of: client)
       }
     }
   }
@@ -190,6 +175,20 @@ struct Member: AsyncParsableCommand {
     let lines = TextTable.lines(
       [["member", "address", "role", "state", "lag", "zone", "weight"]] + rows, right: [0, 4, 6])
     Output.print(lines.joined(separator: "\n"))
+  }
+}
+
+extension ClientCommand {
+  /// Runs `change`, and then shows the members.
+  func changeMembers(on connection: Connection, _ change: (StreamDiffClient) async throws -> Void) async throws {
+    do {
+      try await connection.withClient { client in
+        try await change(client)
+        try await Member.show(client, json: server.json)
+      }
+    } catch {
+      throw Exit.because(of: error, on: connection, json: server.json)
+    }
   }
 }
 

@@ -20,21 +20,16 @@ extension Member {
     func validate() throws { _ = try server.requiredZone() }
 
     func run(on connection: Connection) async throws {
-      do {
-        try await connection.withClient { client in
-          try await client.drain(server.requiredZone())
-          try await Member.waitForFirstContacts(of: client)
-          let voters = try await client.members().filter { $0.role != "learner" }
-          let rest = voters.count { !$0.weight.isDrained && !$0.weight.isUnreachable }
-          if 2 * rest <= voters.count {
-            Output.complain(
-              "only \(rest) of \(voters.count) voters are reachable outside the drained zones: stopping all drained "
-                + "members would lose the quorum")
-          }
-          try await Member.show(client, json: server.json)
+      try await changeMembers(on: connection) { client in
+        try await client.drain(server.requiredZone())
+        try await Member.waitForFirstContacts(of: client)
+        let voters = try await client.members().filter { $0.role != "learner" }
+        let rest = voters.count { !$0.weight.isDrained && !$0.weight.isUnreachable }
+        if 2 * rest <= voters.count {
+          Output.complain(
+            "only \(rest) of \(voters.count) voters are reachable outside the drained zones: stopping all drained "
+              + "members would lose the quorum")
         }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }
@@ -50,13 +45,8 @@ extension Member {
     func validate() throws { _ = try server.requiredZone() }
 
     func run(on connection: Connection) async throws {
-      do {
-        try await connection.withClient { client in
-          try await client.undrain(server.requiredZone())
-          try await Member.show(client, json: server.json)
-        }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
+      try await changeMembers(on: connection) { client in
+        try await client.undrain(server.requiredZone())
       }
     }
   }

@@ -20,26 +20,21 @@ extension Member {
     @OptionGroup var nodes: Nodes
 
     func run(on connection: Connection) async throws {
-      do {
-        try await connection.withClient { client in
-          let members = try await client.members()
-          try nodes.check(among: members)
-          let addresses = members.map { PeerAddress(node: NodeID($0.nodeID), address: $0.address) }
-          let remaining = addresses.filter { !nodes.ids.contains($0.node) }
-          let leaving = addresses.filter { nodes.ids.contains($0.node) }
-          let hasTLS = connection.files != nil
-          // Damage among the tokens must not prevent a removal.
-          let stranded = hasTLS ? try? await client.tokens(strandedBy: leaving, remaining: remaining) : nil
-          let keys = try await client.removeReportingKeys(nodes.ids)
-          if hasTLS { report(keys, remaining: remaining, hasToken: connection.files?.token != nil) }
-          if let stranded, !stranded.isEmpty { warn(of: stranded) }
-          if members.contains(where: { $0.state == "leader" && nodes.nodes.contains($0.nodeID) }) {
-            try await Member.waitForFirstContacts(of: client)
-          }
-          try await Member.show(client, json: server.json)
+      try await changeMembers(on: connection) { client in
+        let members = try await client.members()
+        try nodes.check(among: members)
+        let addresses = members.map { PeerAddress(node: NodeID($0.nodeID), address: $0.address) }
+        let remaining = addresses.filter { !nodes.ids.contains($0.node) }
+        let leaving = addresses.filter { nodes.ids.contains($0.node) }
+        let hasTLS = connection.files != nil
+        // Damage among the tokens must not prevent a removal.
+        let stranded = hasTLS ? try? await client.tokens(strandedBy: leaving, remaining: remaining) : nil
+        let keys = try await client.removeReportingKeys(nodes.ids)
+        if hasTLS { report(keys, remaining: remaining, hasToken: connection.files?.token != nil) }
+        if let stranded, !stranded.isEmpty { warn(of: stranded) }
+        if members.contains(where: { $0.state == "leader" && nodes.nodes.contains($0.nodeID) }) {
+          try await Member.waitForFirstContacts(of: client)
         }
-      } catch {
-        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
 
