@@ -269,9 +269,7 @@ struct Serve: AsyncParsableCommand {
     _ = try Self.isOn("STREAMDIFF_LOG_PREFILL")
     _ = try Self.isOn("STREAMDIFF_PREPARE_COPIES")
     _ = try tunables.settings(from: AdaptationSettings())
-    do { try AdaptationSettings.check(requested: serverRate) } catch {
-      throw ValidationError("--\(error.detail)")
-    }
+    try TunableOptions.check(serverRate)
     _ = try security.serverFiles(roles: flags.roles, setup: locate().setup)
   }
 

@@ -35,11 +35,7 @@ struct BackupLocation: Sendable {
         [PullInput("the export", text)].compactMap(\.self)
       )
     }
-    let repository = try keys.open(text, headerFile: headerFile)
-    guard !repository.store.address.isWeb || repository.keys.authenticates else {
-      throw ClientFailure(
-        .refused, "a web server is not trusted: add --trust with the repository's public key")
-    }
+    let repository = try keys.open(text, headerFile: headerFile).trusted()
     let source = try await RepositoryRestoreSource(repository, at: takesLatest ? version ?? .latest : version)
     let name = "backup v\(source.version.version) of \(repository.store.address)"
     if let symptom = source.unreadableTags[keyspace] {

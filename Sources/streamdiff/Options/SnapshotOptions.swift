@@ -54,9 +54,7 @@ struct SnapshotPolicyOptions: ParsableArguments {
     return values.compactMap { tunable, value in value.map { Setting(name: tunable.rawValue, value: $0) } }
   }
 
-  func validate() throws {
-    do { try AdaptationSettings.check(requested: given) } catch { throw ValidationError("--\(error.detail)") }
-  }
+  func validate() throws { try TunableOptions.check(given) }
 }
 
 /// A snapshot on the command line.

@@ -197,11 +197,12 @@ struct TunableOptions: ParsableArguments {
 
   /// The settings to request from a server. Only the server can check them against its own.
   func requested() throws(ValidationError) -> [Setting] {
-    do throws(TunableError) {
-      try AdaptationSettings.check(requested: given)
-    } catch {
-      throw ValidationError("--\(error.detail)")
-    }
+    try Self.check(given)
     return given
+  }
+
+  /// Refuses an invalid value, and names its flag.
+  static func check(_ settings: [Setting]) throws(ValidationError) {
+    do { try AdaptationSettings.check(requested: settings) } catch { throw ValidationError("--\(error.detail)") }
   }
 }

@@ -26,9 +26,7 @@ struct ZoneOptions: ParsableArguments {
     return values.compactMap { tunable, value in value.map { Setting(name: tunable.rawValue, value: $0) } }
   }
 
-  func validate() throws {
-    do { try AdaptationSettings.check(requested: given) } catch { throw ValidationError("--\(error.detail)") }
-  }
+  func validate() throws { try TunableOptions.check(given) }
 }
 
 extension ZoneName {

@@ -141,19 +141,21 @@ struct RepositoryReadOptions: ParsableArguments {
 
   /// Refuses a web server unless the keys can authenticate what it sends.
   func openToRead() throws -> Repository {
-    let keys = self.repository.keys
-    let repository = try keys.reading.open(
-      self.repository.url, signKey: keys.signKey, headerFile: web.headerFile
-    ).limited(to: self.repository.rateMax)
-    guard !repository.store.address.isWeb || repository.keys.authenticates else {
-      throw ClientFailure(
-        .refused, "a web server is not trusted: add --trust with the repository's public key")
-    }
-    return repository
+    let keys = repository.keys
+    return try keys.reading.open(repository.url, signKey: keys.signKey, headerFile: web.headerFile)
+      .limited(to: repository.rateMax).trusted()
   }
 }
 
 extension Repository {
+  /// Refuses a web server unless the keys can authenticate what it sends.
+  func trusted() throws -> Repository {
+    guard !store.address.isWeb || keys.authenticates else {
+      throw ClientFailure(.refused, "a web server is not trusted: add --trust with the repository's public key")
+    }
+    return self
+  }
+
   /// Refuses a web server, also if the command would find nothing to write.
   func writable() throws -> Repository {
     guard !store.address.isWeb else { throw store.address.unsupportedOverHTTP("written").clientFailure }
