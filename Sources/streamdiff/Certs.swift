@@ -181,17 +181,15 @@ struct Certs: ParsableCommand {
     }
 
     private static func json(_ entry: CertificateDirectory.Entry) -> JSON {
-      func text(_ value: String?) -> JSON { value.map { .string($0) } ?? .null }
       let certificate = entry.certificate
       let hosts: [JSON] = (certificate?.hosts ?? []).map { .string($0) }
-      let secondsLeft: JSON = certificate.map { .number($0.secondsLeft) } ?? .null
       return .object([
-        ("file", .string(entry.file)), ("name", text(certificate?.name)),
-        ("issuer", text(certificate?.issuer)),
-        ("ca", .bool(certificate?.isAuthority ?? false)), ("role", text(entry.role?.rawValue)),
-        ("rights", text(entry.rights?.description)), ("hosts", .array(hosts)),
-        ("expires", text(certificate?.expiry)),
-        ("seconds_left", secondsLeft), ("problem", text(entry.problem)),
+        ("file", .string(entry.file)), ("name", .optional(certificate?.name)),
+        ("issuer", .optional(certificate?.issuer)),
+        ("ca", .bool(certificate?.isAuthority ?? false)), ("role", .optional(entry.role?.rawValue)),
+        ("rights", .optional(entry.rights?.description)), ("hosts", .array(hosts)),
+        ("expires", .optional(certificate?.expiry)),
+        ("seconds_left", .optional(certificate?.secondsLeft)), ("problem", .optional(entry.problem)),
       ])
     }
   }

@@ -150,13 +150,13 @@ struct Check: AsyncParsableCommand {
         "log",
         .object([
           ("segments", .number(log.segments)), ("entries", .number(log.entries)),
-          ("first", log.indices.map { .number($0.lowerBound) } ?? .null),
-          ("last", log.indices.map { .number($0.upperBound) } ?? .null), ("last_term", .number(log.lastTerm)),
+          ("first", .optional(log.indices?.lowerBound)),
+          ("last", .optional(log.indices?.upperBound)), ("last_term", .number(log.lastTerm)),
           ("term", .number(log.term)), ("commit", .number(log.commit)),
         ])
       ),
       ("state", report.state.map(json) ?? .null), ("needs_copy", .bool(report.needsCopy)),
-      ("group", report.members.map { .string($0.group.description) } ?? .null),
+      ("group", .optional(report.members?.group.description)),
       (
         "members",
         .array(
@@ -172,9 +172,9 @@ struct Check: AsyncParsableCommand {
 
   private static func json(_ finding: CheckReport.Finding) -> JSON {
     .object([
-      ("path", finding.path.map { .string($0) } ?? .null),
-      ("offset", finding.offset.map { .number($0) } ?? .null),
-      ("keyspace", finding.keyspace.map { .string($0) } ?? .null),
+      ("path", .optional(finding.path)),
+      ("offset", .optional(finding.offset)),
+      ("keyspace", .optional(finding.keyspace)),
       ("key", finding.key.map { .string(printable($0)) } ?? .null),
       ("key_hex", finding.key.map { .string(hexadecimal($0)) } ?? .null), ("detail", .string(finding.detail)),
     ])
@@ -191,9 +191,9 @@ struct Check: AsyncParsableCommand {
             .object([
               ("name", .string(keyspace.record.name.description)),
               ("kind", .string(keyspace.record.kind.name)),
-              ("root", keyspace.position.map { .string($0.root.description) } ?? .null),
-              ("entries", keyspace.position.map { .number($0.entries) } ?? .null),
-              ("bytes", keyspace.position.map { .number($0.bytes) } ?? .null),
+              ("root", .optional(keyspace.position?.root.description)),
+              ("entries", .optional(keyspace.position?.entries)),
+              ("bytes", .optional(keyspace.position?.bytes)),
             ])
           })
       ),

@@ -87,7 +87,7 @@ struct DeepVerification {
     case .success(let reading):
       let damages = reading.damages.map { damage in
         JSON.object(
-          [("keyspace", damage.keyspace.map { .string($0) } ?? .null)] + JSON.key(damage.key)
+          [("keyspace", .optional(damage.keyspace))] + JSON.key(damage.key)
             + [("detail", .string(damage.detail))])
       }
       return .object([

@@ -41,9 +41,9 @@ struct Drop: ClientCommand {
         Output.print(
           JSON.object([
             ("keyspace", .string(plan.keyspace.description)), ("id", .number(Int(plan.id))),
-            ("entries", plan.entries.map { JSON.number($0) } ?? .null),
-            ("bytes", plan.bytes.map { JSON.number($0) } ?? .null), ("index", .number(index.rawValue)),
-            ("versions", log.map { JSON.number($0.versions.count) } ?? .null),
+            ("entries", .optional(plan.entries)),
+            ("bytes", .optional(plan.bytes)), ("index", .number(index.rawValue)),
+            ("versions", .optional(log?.versions.count)),
           ]).text)
       }
     } catch {

@@ -25,7 +25,7 @@ struct GroupRoots {
   var json: JSON {
     .object([
       ("equal", .bool(failure == nil)), ("index", .number(found.index)),
-      ("root", found.root.map { .string($0.description) } ?? .null),
+      ("root", .optional(found.root?.description)),
       (
         "members",
         .array(
@@ -33,7 +33,7 @@ struct GroupRoots {
             .object([
               ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
               ("state", .string(member.state)),
-              ("root", member.root.map { .string($0.description) } ?? .null),
+              ("root", .optional(member.root?.description)),
               ("finding", .string(finding(member).rawValue)),
             ])
           })

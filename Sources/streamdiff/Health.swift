@@ -130,7 +130,7 @@ extension GroupHealth {
     .object([
       ("healthy", .bool(level == .ok)),
       ("health", .object([("level", .string(level.rawValue)), ("summary", .string(summary))])),
-      ("leader", leader.map { .number($0.rawValue) } ?? .null),
+      ("leader", .optional(leader?.rawValue)),
       ("members", .array(rows.map(\.json))), ("alarms", .array(findings.map(\.json))),
     ])
   }
@@ -147,13 +147,11 @@ extension GroupHealth.Row {
   }
 
   fileprivate var json: JSON {
-    func text(_ value: String?) -> JSON { value.map { .string($0) } ?? .null }
-    func number(_ value: UInt64?) -> JSON { value.map { .number($0) } ?? .null }
-    return .object([
-      ("node_id", number(member.node.rawValue)), ("address", text(member.address)),
-      ("voter", .bool(member.votes)), ("role", text(report?.role)), ("version", text(report?.version)),
-      ("term", number(report?.term)), ("applied", number(report?.applied)), ("lag", number(member.lag)),
-      ("health", text(level.rawValue)), ("error", text(failure)),
+    .object([
+      ("node_id", .optional(member.node.rawValue)), ("address", .optional(member.address)),
+      ("voter", .bool(member.votes)), ("role", .optional(report?.role)), ("version", .optional(report?.version)),
+      ("term", .optional(report?.term)), ("applied", .optional(report?.applied)), ("lag", .optional(member.lag)),
+      ("health", .optional(level.rawValue)), ("error", .optional(failure)),
     ])
   }
 }

@@ -96,7 +96,7 @@ struct ListFiles: NamedCommand {
     if server.json {
       let summary = JSON.object([
         ("count", .number(count)), ("index", .number(shown.index.rawValue)),
-        ("version", shown.version.map { .number($0) } ?? .null),
+        ("version", .optional(shown.version)),
         ("unfinished_push", .bool(shown.pushState.isUnfinished)),
       ])
       Output.print("]," + summary.text.dropFirst())
@@ -124,7 +124,7 @@ extension ServerStatus.Keyspace {
 
   fileprivate var listedJSON: JSON {
     .object([
-      ("name", .string(name)), ("kind", kind.map { .string($0.name) } ?? .null),
+      ("name", .string(name)), ("kind", .optional(kind?.name)),
       ("bytes", damage == nil ? .number(bytes) : .null), ("unfinished_push", .bool(hasUnfinishedPush)),
     ])
   }

@@ -161,8 +161,8 @@ struct MirrorCommand: AsyncParsableCommand {
     }
     func channel(of round: MirrorResult) -> [(String, JSON)] {
       [
-        ("version", round.version.map { .number($0) } ?? .null),
-        ("channel", round.channel.map { .string($0.description) } ?? .null),
+        ("version", .optional(round.version)),
+        ("channel", .optional(round.channel?.description)),
         ("moved", .bool(round.hasMovedChannel)),
       ]
     }
@@ -174,12 +174,12 @@ struct MirrorCommand: AsyncParsableCommand {
           ("source_index", .number(round.sourceIndex.rawValue)),
           ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
           ("expiring_keys", .number(round.expiringKeys)),
-          ("files_total", round.files.map { .number($0.total) } ?? .null),
-          ("files_changed", round.files.map { .number($0.changed) } ?? .null),
+          ("files_total", .optional(round.files?.total)),
+          ("files_changed", .optional(round.files?.changed)),
           ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
           ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
           ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
-          ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
+          ("snapshot", .optional(round.snapshot?.rawValue)),
           ("other_channels", .array(round.others.map { .object(channel(of: $0)) })),
         ] + channel(of: round)
       ).text)
@@ -200,7 +200,7 @@ struct MirrorCommand: AsyncParsableCommand {
     Output.print(
       JSON.object([
         ("keyspace", .string(keyspace.keyspace)),
-        ("source_index", index.map { .number($0.rawValue) } ?? .null),
+        ("source_index", .optional(index?.rawValue)),
       ]).text)
   }
 }

@@ -128,13 +128,13 @@ extension BackupResult {
           ("name", .string(keyspace.name.description)), ("root", .string(keyspace.position.root.description)),
           ("entries", .number(keyspace.position.entries)), ("bytes", .number(keyspace.position.bytes)),
           ("changed", .bool(isChanged)), ("layers", .number(keyspace.layers.count)),
-          ("patch_bytes", patch.map { .number($0.storedBytes) } ?? .null),
+          ("patch_bytes", .optional(patch?.storedBytes)),
           ("unfinished_push", .bool(keyspace.hasUnfinishedPush)),
         ] + (manifest?[keyspace.name.deadlines]?.position.deadlinesJSON ?? []))
     }
     return .object(
       [
-        ("version", manifest.map { .number($0.version) } ?? .null), ("new_version", .bool(isNew)),
+        ("version", .optional(manifest?.version)), ("new_version", .bool(isNew)),
         ("index", .number(index.rawValue)), ("keyspaces", .array(keyspaces)), ("requests", .number(requests)),
         ("bytes_uploaded", .number(bytesUploaded)), ("bytes_downloaded", .number(bytesDownloaded)),
         ("seconds", .decimal(duration.seconds)),

@@ -97,8 +97,8 @@ extension Repo {
       }
       return .object([
         ("version", .number(version.number)), ("time", .string(readable(timestamp: version.time))),
-        ("index", manifest.flatMap(index).map { .number($0) } ?? .null),
-        ("message", manifest.map { .string($0.userMessage) } ?? .null),
+        ("index", .optional(manifest.flatMap(index))),
+        ("message", .optional(manifest?.userMessage)),
         ("keyspaces", keyspaces.map { .array($0) } ?? .null),
       ])
     }
@@ -178,7 +178,7 @@ extension Repo {
     private func json(_ result: RepositoryCheck.Result) -> JSON {
       func json(_ damage: RepositoryCheck.Damage) -> JSON {
         .object([
-          ("object", damage.object.map { .string($0) } ?? .null), ("reason", .string(damage.detail)),
+          ("object", .optional(damage.object)), ("reason", .string(damage.detail)),
           ("patch", .bool(damage.isInPatch)), ("versions", .array(damage.versions.map { .number($0) })),
         ])
       }

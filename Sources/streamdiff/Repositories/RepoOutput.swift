@@ -56,7 +56,7 @@ extension Catalog {
   var jsonMembers: [(String, JSON)] {
     [
       ("id", .string("\(head.id)")), ("generation", .number(head.generation)),
-      ("signer", signer.map { .string($0.description) } ?? .null),
+      ("signer", .optional(signer?.description)),
       ("authenticated", .bool(repository.keys.authenticates)), ("encrypted", .bool(isEncrypted)),
       ("single_writer", .bool(head.isSingleWriter)),
     ]

@@ -212,7 +212,7 @@ extension PruneResult {
       ("in_grace", .array(retired.map { .number($0.version.number) })),
       ("objects_deleted", .number(deletedObjects)),
       ("bytes_deleted", .number(deletedBytes)), ("foreign_objects", .number(foreignObjects)),
-      ("dead_bytes", deadBytes.map { .number($0) } ?? .null), ("repacked", .number(repacked ?? 0)),
+      ("dead_bytes", .optional(deadBytes)), ("repacked", .number(repacked ?? 0)),
     ])
   }
 }

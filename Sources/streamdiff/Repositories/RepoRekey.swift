@@ -87,7 +87,7 @@ extension Repo {
       let catalog = replacement.catalog
       return .object([
         ("dry_run", .bool(dryRun)), ("changed", .bool(hasChanged)),
-        ("previous_signer", catalog.signer.map { .string($0.description) } ?? .null),
+        ("previous_signer", .optional(catalog.signer?.description)),
         ("signer", .string(replacement.key.description)),
         ("versions", .array(catalog.head.versions.map { .number($0.number) })),
         ("channels", .array(channels)), ("warnings", .array(replacement.warnings.map(JSON.string))),

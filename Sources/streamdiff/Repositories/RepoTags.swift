@@ -73,7 +73,7 @@ extension RepositoryHead.Tag {
   var jsonMembers: [(String, JSON)] {
     [
       ("tag", .string("\(name)")), ("version", .number(version)),
-      ("previous", previous.map { .number($0) } ?? .null),
+      ("previous", .optional(previous)),
     ]
   }
 

@@ -9,7 +9,7 @@ extension SnapshotManifest {
           ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
           ("root", .string($0.root.description)),
           ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
-          ("files", $0.files.map { .number($0) } ?? .null),
+          ("files", .optional($0.files)),
           ("unfinished_push", .bool($0.hasUnfinishedPush)),
         ] + ($0.deadlines?.deadlinesJSON ?? []))
     }
@@ -99,7 +99,7 @@ extension SnapshotInfo {
   var json: JSON {
     let own: [(String, JSON)] = [
       ("kind", .string("\(manifest.kind)")), ("pinned_bytes", .number(pinnedBytes)),
-      ("damage", damage.map { .string($0) } ?? .null),
+      ("damage", .optional(damage)),
     ]
     return .object(manifest.json + own)
   }

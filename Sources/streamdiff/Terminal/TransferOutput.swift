@@ -113,7 +113,7 @@ extension PullResult {
     let entries = skipped.map { JSON.skipped($0.path, $0.reason) }
     members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
     members.append(("unfinished_push", .bool(hasUnfinishedPush)))
-    members.append(("version", version.map { .number($0) } ?? .null))
+    members.append(("version", .optional(version)))
     if isDryRun {
       members.append(("keys", .array(changes.map(\.json))))
       if let refusal { members.append(("refused", .string(refusal.detail))) }

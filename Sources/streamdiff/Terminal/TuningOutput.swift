@@ -74,7 +74,7 @@ struct TuningOutput {
       formerValue(of: setting).map { Setting(name: setting.name, value: $0) }
     }
     return .object([
-      ("peer", peer.map { .string($0) } ?? .null), ("settings", Self.json(tuning.settings)),
+      ("peer", .optional(peer)), ("settings", Self.json(tuning.settings)),
       ("peers", .array(peers)),
       ("sessions", .number(tuning.sessions)), ("node_id", .number(tuning.nodeID)),
       ("address", .string(address)), ("previous", Self.json(replaced)),

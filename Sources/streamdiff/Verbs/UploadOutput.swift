@@ -58,7 +58,7 @@ struct UploadOutput {
       ("content_bytes", .number(figures.contentBytes)), ("payload_bytes", .number(figures.payloadBytes)),
       ("encoding", .string(name)), ("level_min", levels.map { .number(Int($0.lowerBound)) } ?? .null),
       ("level_max", levels.map { .number(Int($0.upperBound)) } ?? .null),
-      ("limit", limit.map { .string($0.name) } ?? .null),
+      ("limit", .optional(limit?.name)),
       ("bytes_per_second", .number(bytesPerSecond)),
       ("rtt_seconds", figures.roundTrip.map { .decimal($0.seconds) } ?? .null),
       ("loss", .decimal(figures.loss)),

@@ -54,7 +54,7 @@ extension Versions {
         + (log.moves.isEmpty ? ", and has no recorded moves" : "")
       print(
         [
-          ("tag", .string(name)), ("version", log.head.map { .number($0.number) } ?? .null),
+          ("tag", .string(name)), ("version", .optional(log.head?.number)),
           ("moves", .array(log.moves.map(\.json))),
         ], or: (table + [summary]).joined(separator: "\n"))
     }
@@ -75,7 +75,7 @@ extension Versions.Tag {
       }
     let fields: [(String, JSON)] = [
       ("tag", .string(name)), ("moved", .bool(moved.move != nil)),
-      ("from", moved.move?.from.map { .number($0) } ?? .null),
+      ("from", .optional(moved.move?.from)),
     ]
     print((moved.version?.json ?? [("version", .number(moved.number))]) + fields, or: text)
     if let reason = moved.log.rollout?.haltReason { Output.complain(RolloutStatus.cell(reason)) }
@@ -86,7 +86,7 @@ extension Versions.Tag {
 extension VersionLog.Move {
   fileprivate var json: JSON {
     .object([
-      ("from", from.map { .number($0) } ?? .null), ("to", .number(to)),
+      ("from", .optional(from)), ("to", .number(to)),
       ("time", .string(readable(timestamp: time))), ("rollback", .bool(isRollback)),
       ("writer", .string(writer)), ("message", .string(message)),
     ])

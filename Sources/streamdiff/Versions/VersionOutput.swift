@@ -12,14 +12,14 @@ extension VersionLog {
     }
     let draft: JSON? = draft.map {
       .object([
-        ("writer", $0.writer.map { .string($0) } ?? .null), ("retained_bytes", .number($0.retainedBytes)),
+        ("writer", .optional($0.writer)), ("retained_bytes", .number($0.retainedBytes)),
       ])
     }
     return [
-      ("kind", .string(kind.name)), ("head", head.map { .number($0.number) } ?? .null),
+      ("kind", .string(kind.name)), ("head", .optional(head?.number)),
       ("keep", .number(keep)), ("retained_bytes", .number(retainedBytes)), ("draft", draft ?? .null),
-      ("job", job.map { .string($0) } ?? .null), ("index", .number(index.rawValue)),
-      ("own_numbers", ownNumbers.map { .string($0) } ?? .null),
+      ("job", .optional(job)), ("index", .number(index.rawValue)),
+      ("own_numbers", .optional(ownNumbers)),
       ("versions", .array(listed)),
     ]
   }
@@ -62,7 +62,7 @@ extension VersionLog.Version {
   var json: [(String, JSON)] {
     [
       ("version", .number(number)), ("root", .string("\(root)")), ("entries", .number(entries)),
-      ("files", files.map { .number($0) } ?? .null),
+      ("files", .optional(files)),
       ("bytes", .number(bytes)), ("retained_bytes", .number(retainedBytes)),
       ("created", .string(readable(timestamp: created))), ("writer", .string(writer)),
       ("message", .string(message)), ("tags", .array(tags.map { .string($0) })),
