@@ -5,7 +5,7 @@ import StreamDiffService
 /// Flags for the adaptive controller's tunables. `Tunable` defines their names and ranges.
 struct TunableOptions: ParsableArguments {
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(
       .policy, "name",
       "How the sender adapts: `model` maximises predicted goodput, `threshold` steps at a round-trip time and a loss rate, `fixed` uses --chunk and --level"
@@ -13,37 +13,37 @@ struct TunableOptions: ParsableArguments {
   var policy: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.chunkMin, "bytes", "Smallest chunk, in bytes before compression"))
   var chunkMin: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.chunkMax, "bytes", "Largest chunk, in bytes before compression"))
   var chunkMax: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.chunk, "bytes", "With --policy fixed: size of a chunk"))
   var chunk: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.codec, "name", "`auto`: zstd where it makes the transfer faster, otherwise none"))
   var codec: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.level, "level", "With --policy fixed: zstd level"))
   var level: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.levelMin, "level", "Lowest zstd level"))
   var levelMin: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: ArgumentHelp(
       """
       Highest zstd level. It takes \(Tunable.levelMax.values). (default: \(AdaptationSettings().levelMax), or \
@@ -52,46 +52,46 @@ struct TunableOptions: ParsableArguments {
   var levelMax: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.window, "time", "Time over which loss and rates are measured"))
   var adaptiveWindow: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.growth, "factor", "With `threshold`: factor by which chunks grow"))
   var growth: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.backoff, "factor", "With `threshold`: factor by which chunks shrink"))
   var backoff: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.rttThreshold, "time", "With `threshold`: round-trip time from which chunks shrink"))
   var rttThreshold: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(.lossThreshold, "percent", "With `threshold`: loss rate from which chunks shrink"))
   var lossThreshold: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(
       .inflightMax, "bytes",
       "Largest amount of unacknowledged data, before compression; the receiver has a limit of its own"))
   var inflightMax: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(
       .rateMax, "rate",
       "Largest rate of each transfer, after compression"))
   var rateMax: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(
       .congestion, "name",
       "The kernel's congestion control. `auto`: the system's default; with `model` also bbr on links with random loss or long queues"
@@ -99,7 +99,7 @@ struct TunableOptions: ParsableArguments {
   var congestion: String?
 
   @Option(
-    name: .long, parsing: .unconditional,
+    parsing: .unconditional,
     help: Self.help(
       .delta, "when",
       "Send changed files and large values as differences from the receiver's versions. `auto`: where that saves time; renamed files are reused on any link. `never` also turns patches off. A leader also applies it to the entries for its followers"
