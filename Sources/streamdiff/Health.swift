@@ -149,8 +149,10 @@ extension GroupHealth.Row {
   fileprivate var json: JSON {
     .object([
       ("node_id", .optional(member.node.rawValue)), ("address", .optional(member.address)),
-      ("voter", .bool(member.votes)), ("role", .optional(report?.role)), ("version", .optional(report?.version)),
-      ("term", .optional(report?.term)), ("applied", .optional(report?.applied)), ("lag", .optional(member.lag)),
+      ("voter", .bool(member.votes)), ("role", .optional(report?.role)),
+      ("version", .optional(report?.version)),
+      ("term", .optional(report?.term)), ("applied", .optional(report?.applied)),
+      ("lag", .optional(member.lag)),
       ("health", .optional(level.rawValue)), ("error", .optional(failure)),
     ])
   }

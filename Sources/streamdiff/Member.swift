@@ -180,7 +180,9 @@ struct Member: AsyncParsableCommand {
 
 extension ClientCommand {
   /// Runs `change`, and then shows the members.
-  func changeMembers(on connection: Connection, _ change: (StreamDiffClient) async throws -> Void) async throws {
+  func changeMembers(on connection: Connection, _ change: (StreamDiffClient) async throws -> Void)
+    async throws
+  {
     do {
       try await connection.withClient { client in
         try await change(client)

@@ -203,6 +203,8 @@ struct TunableOptions: ParsableArguments {
 
   /// Refuses an invalid value, and names its flag.
   static func check(_ settings: [Setting]) throws(ValidationError) {
-    do { try AdaptationSettings.check(requested: settings) } catch { throw ValidationError("--\(error.detail)") }
+    do { try AdaptationSettings.check(requested: settings) } catch {
+      throw ValidationError("--\(error.detail)")
+    }
   }
 }

@@ -151,7 +151,8 @@ extension Repository {
   /// Refuses a web server unless the keys can authenticate what it sends.
   func trusted() throws -> Repository {
     guard !store.address.isWeb || keys.authenticates else {
-      throw ClientFailure(.refused, "a web server is not trusted: add --trust with the repository's public key")
+      throw ClientFailure(
+        .refused, "a web server is not trusted: add --trust with the repository's public key")
     }
     return self
   }
