@@ -1,6 +1,7 @@
 """What `publish`, `promote` and `rollback` do with `.streamdiffdeploy`. DeployFileRuleTests has the decisions."""
 
 import json
+import shlex
 
 import grpc
 import pytest
@@ -88,7 +89,7 @@ def test_publish_takes_its_pace_from_the_file_unless_a_flag_says_otherwise(fleet
     assert pace(fleet.publish("two", "--json", "--max-failures=1")) == ("50%", 0.2)
     assert pace(fleet.publish("three", "--json", "--batch=2")) == ("2", 0.2)
     assert pace(fleet.publish("four", "--json", "--batch=all")) is None
-    undo = fleet.publish("five").stdout.split("Undo: streamdiff ")[1].split()
+    undo = shlex.split(fleet.publish("five").stdout.split("Undo: streamdiff ")[1])
     assert pace(command(*undo, "--json")) == ("50%", 0) and fleet.live("a") == fleet.live("b") == "four"
 
 
@@ -162,6 +163,7 @@ def test_a_rollback_to_a_later_version_migrates_one_machine_at_a_time(fleet):
     fleet.publish("two", to="site:canary")
     assert pace(command("rollback", "site", "--to=v2", "--json")) == ("1", 0)
     assert [step for step, _ in steps(fleet)] == ["migrate", "exec"] * 2
+    assert pace(command("rollback", "site", "--to=v1", "--json")) is None
 
 
 def test_a_failed_migration_ends_the_release_before_any_switch(fleet):

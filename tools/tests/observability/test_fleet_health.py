@@ -228,7 +228,7 @@ def test_status_shows_the_lag_of_a_mirror_of_keys(tmp_path, server):
     with Server(tmp_path / "standby") as standby:
         run("mirror", "--from", server.address, "--to", standby.address)
         assert "behind its source" in run("status", "default", server=standby).stdout
-    run("status", "default", server=server, codes=(5,))
+    assert "behind its source" not in run("status", "default", server=server).stdout
 
 
 def test_a_thousand_machines_make_a_few_events_and_their_names_stay_data(tmp_path, all_stubs):
