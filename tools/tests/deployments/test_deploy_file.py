@@ -12,12 +12,9 @@ from background_command import BackgroundCommand
 from deployed_machine import Machine, release
 from idle_costs import change_times
 from local_files import write_tree
-from shared_server import own_keyspace
 from streamdiff_tools import Server, run, run_json, wait_until
 
 ALLOW = "--allow=deploy-file"
-
-server = own_keyspace
 
 
 class Site(Machine):
@@ -88,7 +85,7 @@ def test_a_machine_of_a_mirror_obeys_the_file(site, tmp_path):
     site.ship(1, site.logging("migrate", "exec"))
     with Server(tmp_path / "mirror") as mirror:
         route = ["--from", site.server.address, "--to", mirror.address, "--keyspace", site.keyspace]
-        run("mirror", *route, "--at", "stable", "--tag", "stable")
+        run("mirror", *route, "--atomic", "--at", "stable")
         run("deploy", site.keyspace, site.dest, "--once", ALLOW, server=mirror)
     assert site.take_log() == ["migrate-1", "exec-1"]
 
