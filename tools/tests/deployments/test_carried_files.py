@@ -245,7 +245,7 @@ def test_the_hold_for_a_leveldb_at_the_top_does_not_advise_to_share_it(once):
     once.deploy(1)
     write_tree(once.current, {"CURRENT": b"MANIFEST-1", "LOCK": b"", "MANIFEST-1": b"data"})
     once.publish(2)
-    message = run(*once.arguments(), server=once.server, code=5).stderr
+    message = run(*once.arguments(), server=once.server, codes=(5,)).stderr
     assert "a directory of its own" in message and "--shared" not in message
 
 

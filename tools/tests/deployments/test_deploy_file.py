@@ -34,7 +34,9 @@ class Site(Machine):
         return self.publish(files)["version"]
 
     def once(self, *flags, code=0):
-        return run("deploy", self.keyspace, self.dest, "--once", *self.source, *flags, server=self.server, code=code)
+        return run(
+            "deploy", self.keyspace, self.dest, "--once", *self.source, *flags, server=self.server, codes=(code,)
+        )
 
     def take_log(self):
         log = self.work / "log"
@@ -179,7 +181,7 @@ def test_a_link_of_the_version_leads_no_shared_path_outside(site, tmp_path):
     site.once(ALLOW)
     write_tree(source, {".streamdiffdeploy": b"shared = var/data"})
     site.publish_from(source)
-    site.once(ALLOW, code=1)
+    site.once(ALLOW, code=5)
     assert not (outside / "data").is_symlink() and os.listdir(outside) == ["data"]
 
 
@@ -320,6 +322,61 @@ def test_a_held_machine_is_idle_until_its_files_change(site):
     assert change_times(site.dest) == before and site.take_log() == []
     (site.current / "shop.db").unlink()
     site.result(2)
+
+
+def test_a_follower_changes_its_paths_and_commands_with_each_version(any_site):
+    """The tree is large enough for a spare copy."""
+    site = any_site
+    site.flags = [ALLOW]
+    many = {f"lib/more/{index}": b"%d" % index for index in range(520)} | {"storage/views/.keep": b""}
+
+    def deploy(number, *lines):
+        site.ship(number, [*site.logging("exec", mark=number), *lines], many)
+        site.sync()
+
+    deploy(1)
+    site.result(1)
+    write_tree(site.current, {"storage/a": b"a"})
+    deploy(2, "shared = storage")
+    site.result(2)
+    # This version ends the sharing, and does not become healthy.
+    deploy(3, "health = false", "exec-timeout = 1s")
+    site.says("switched back to v2")
+    assert (site.current / "storage/a").samefile(site.dest / "shared/storage/a")
+    deploy(4)
+    site.result(4)
+    assert os.listdir(site.current / "storage") == ["views"] and (site.dest / "shared/storage/a").exists()
+    site.move(2)
+    site.result(2)
+    assert (site.current / "storage/a").samefile(site.dest / "shared/storage/a")
+    assert site.take_log() == [f"exec{number}-{number}" for number in (1, 2, 3, 2, 4, 2)]
+
+
+@pytest.mark.parametrize("stage", ["check", "migrate", "exec", "health"])
+def test_the_report_has_the_last_lines_of_a_failed_command(site, stage):
+    site.flags = [ALLOW]
+    site.ship(1, [])
+    site.sync()
+    site.result(1)
+    site.ship(2, [f"{stage} = seq -f line%g. 30000 >&2; false", "exec-timeout = 2s"])
+    site.reports("failed", "exec" if stage == "health" else stage)
+    site.wait(lambda: "line30000." in run("rollout", "status", server=site.server).stdout, "the output")
+    shown = run("rollout", "status", server=site.server).stdout
+    assert "line29981." in shown and "line29980." not in shown
+
+
+def test_a_new_machine_falls_back_with_the_file_of_the_good_version(site, tmp_path):
+    site.flags = [ALLOW]
+    site.ship(1, [*site.logging("check", "migrate", "exec", mark="A"), "shared = data"])
+    site.sync()
+    site.result(1)
+    site.ship(2, site.logging("exec", mark="B"), {"app/fail-exec": b""})
+    site.says("switched back to v1")
+    site.reports("failed", "exec")
+    site.take_log()
+    with BackgroundCommand(tmp_path, "deploy", site.keyspace, tmp_path / "new", ALLOW, server=site.server) as new:
+        new.wait_until(lambda: (tmp_path / "log").exists() and "execA" in (tmp_path / "log").read_text(), "the restart")
+    assert site.take_log() == ["execB-2", "checkA-1", "execA-1"] and (tmp_path / "new/current/data").is_symlink()
 
 
 def test_a_service_that_inherits_the_output_outlives_deploy(site, tmp_path):
