@@ -77,8 +77,14 @@ package struct TurnRules: Sendable {
       return false
     }
     if rollout.phase == .advancing { return content == rollout.candidate && !hasTurn }
+    if needsTurnToMigrate { return !hasTurn }
     if live.service.outage.isAlreadyDown(in: rollout.phaseStart), !rollout.isHalted { return false }
     return isServing && !hasTurn
+  }
+
+  /// Migrations must not overlap, so even a machine whose service is down takes its turn in the rollout of a fix.
+  private var needsTurnToMigrate: Bool {
+    turns.rollout?.isDropped == false && live.current != nil && target.needsMigration(from: live)
   }
 
   /// Whether the running command keeps the machine from using its turn for the candidate.
@@ -183,6 +189,7 @@ package struct TurnRules: Sendable {
     var report = TurnReport(place: turns.place)
     report.phaseStart = rollout.phaseStart
     report.isAlreadyDown = turns.wasDownAtStart || live.service.outage.isAlreadyDown(in: rollout.phaseStart)
+    if needsTurnToMigrate { report.isAlreadyDown = false }
     report.hasStarted = turns.hasStartedGoal
     if !owesReturn, let reason = reasonOfFailure(at: goal) {
       guard !retries.isRequested else { return report }
@@ -210,7 +217,7 @@ package struct TurnRules: Sendable {
     if isAdvancing, target.content != goal { return .preparing }
     switch action {
     case .migrate, .switchTree: return .switching
-    case _ where !isAdvancing && live.current != nil && !isServing: return .switching
+    case _ where !isAdvancing && live.current != nil && !isServing && !needsTurnToMigrate: return .switching
     case .awaitTurn, .confirm, .confirmAgain: return .ready
     default: return .preparing
     }

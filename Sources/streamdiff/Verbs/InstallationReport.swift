@@ -26,7 +26,7 @@ struct InstallationReport {
       lines.append(
         "\(service.destination)/current now follows \(change.command.target), also after a reboot, as the user \(user)"
       )
-      if change.added.contains(where: { ["--check", "--exec", "--health"].contains($0.name) }) {
+      if change.added.contains(where: { ["--allow", "--check", "--exec", "--health"].contains($0.name) }) {
         lines.append(
           "--check and --exec run as that user too, so reloading a service needs a rule for sudo or polkit")
       }

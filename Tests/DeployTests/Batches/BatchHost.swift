@@ -35,6 +35,7 @@ struct BatchHost {
   private var needsRound = true
   private var roundEnd = Duration.zero
   private var treeCount = 0
+  private var migrationStart: Duration?
   /// When the running `exec` began, and since when a newer version has waited for it.
   private var exec: (start: Duration, waitingSince: Duration?)?
 
@@ -95,6 +96,12 @@ struct BatchHost {
     guard isUp, site.record.hold != nil else { return }
     site.record.hold = nil
     restart(now: now)
+  }
+
+  mutating func addMigration() {
+    var settings = machine.settings
+    settings.commands.insert(.migrate)
+    machine.adopt(settings)
   }
 
   mutating func retry() {
@@ -172,7 +179,11 @@ struct BatchHost {
     case .approve: site.activated = site.current
     case .prune(let previous): trees.prune(keeping: [site.current?.name, site.activated?.name, previous])
     case .discard: trees.next = nil
-    case .migrate, .delay, .giveWay, .prepare, .finish: break
+    case .migrate:
+      migrationStart = migrationStart ?? now
+      guard let start = migrationStart, now >= start + .seconds(5) else { return nil }
+      migrationStart = nil
+    case .delay, .giveWay, .prepare, .finish: break
     }
     return .done
   }

@@ -73,6 +73,26 @@ import StreamDiffPublish
     #expect(try secondsToReturn(without: 0) < 20 && running[0] == 2)
   }
 
+  @Test("machines that are all down migrate to a fix one at a time")
+  func migratingFix() throws {
+    try publish()
+    try fleet.finish()
+    fleet.behaviors[2] = .neverHealthy
+    try fleet.run(for: 40)
+    for index in fleet.hosts.indices { fleet.hosts[index].addMigration() }
+    var fix = policy
+    fix.nextChannel = .stable
+    let number = try fleet.group.push()
+    fleet.behaviors[number] = .works
+    try fleet.change { try $0.rollBack(to: number, fix) }
+    var mostAtOnce = 0
+    try fleet.run { fleet in
+      mostAtOnce = max(mostAtOnce, fleet.hosts.count { $0.machine.action == .migrate })
+      return fleet.hosts.allSatisfy { $0.running == number && $0.serviceStart != nil }
+    }
+    #expect(mostAtOnce == 1)
+  }
+
   @Test("a machine that was unhealthy before an operator's drop does not hold the return")
   func sickBeforeDrop() throws {
     policy.maximumFailures = 1
