@@ -35,6 +35,10 @@ extension TreeSwitcher {
       }
     }
     let paths = files.added + (isReturn ? files.databaseFiles : [])
+    // The live tree's own data at a path that the next tree shares.
+    let unshared = await FileThreads.run {
+      local.shared.filter { (try? SharedLinks.check([$0], in: path)) == nil }.map(\.path)
+    }
     let begun = try await FileThreads.run {
       let record = CarryRecord(built: CarryRecord(of: files.tree, at: path).built)
       var handover = try Handover(of: files, to: tree, in: deployment, local, .init(record: record))
@@ -60,7 +64,7 @@ extension TreeSwitcher {
       let missed = Set(end.claimed + end.refused)
       let carried = Set(paths + end.record.linked.keys).subtracting(missed).union(returned)
       let left = files.staying + missed + files.unmovable + databases.filter { !carried.contains($0) }
-      onFinding(.carried(TopMostPaths.of(Array(carried)), leaving: TopMostPaths.of(left)))
+      onFinding(.carried(TopMostPaths.of(Array(carried)), leaving: TopMostPaths.of(left + unshared)))
     }
     if !isReturn, arrival == .new, let lifts = deployment.incoming?.knownLifts {
       await deleteFiles(namedBy: lifts, in: deployment)

@@ -102,8 +102,8 @@ extension TreeSwitcher {
       } catch {
         guard error.code == .refused, arrival != .repair else { throw error }
         var error = error
-        if obeysDeployFile {
-          error.detail += ". A closed database moves by itself"
+        if obeysDeployFile, !SharedLinks.hasData(at: entry, in: path) {
+          error.detail += ". A closed database moves by itself, at the next try or after `rollout retry`"
         }
         let advice = HoldLifts.advice(toLeave: [HoldLifts.pattern(for: entry.path)])
         error.detail += ". For the publisher: to release without it, \(advice)"

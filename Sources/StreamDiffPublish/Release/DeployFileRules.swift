@@ -22,6 +22,26 @@ extension ReleaseOptions {
   }
 }
 
+extension DeployFile {
+  /// Warns of the settings whose removal a running application would notice.
+  package func omissions(from former: DeployFile, of version: String) -> [String] {
+    let kept = shared.map { try? Self.sharedPath($0) }
+    let ended = former.shared.filter { !kept.contains(try? Self.sharedPath($0)) }
+    var warnings: [String] = []
+    if !ended.isEmpty {
+      warnings.append(
+        "warning: unlike \(version), this version does not share \(printable(ended.joined(separator: ", ").utf8)): "
+          + "the application starts without that data, which stays in DEST/shared")
+    }
+    if exec == nil, former.exec != nil {
+      warnings.append(
+        "warning: unlike \(version), this version has no `exec`: only a machine with its own --exec restarts the application"
+      )
+    }
+    return warnings
+  }
+}
+
 /// The connected deployments that would not run the commands of a deploy file.
 package struct DeployFileAudience: Sendable {
   private let machines: [MachineReport]

@@ -15,7 +15,10 @@ final class ReleasePush: Sendable {
     let records = EarlyRecords(of: channels.keyspace, asking: server)
     if !PathText.isFile(source.path) { records.request([WalkSurvey.ignoreFile]) }
     if !PathText.isFile("\(source.path)/index.html") { records.request([SourceFacts.indexPage]) }
-    let review = SourceReview(allowing: options.allowed, asking: records, observer: observer)
+    let file = try? source.deployFile()
+    if file != nil { records.request([DeployFile.path]) }
+    let review = SourceReview(
+      allowing: options.allowed, deployFile: file, asking: records, observer: observer)
     let release = PendingRelease(on: channel, reviewedBy: review)
     self.records = records
     self.review = review

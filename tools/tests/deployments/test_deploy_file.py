@@ -278,6 +278,36 @@ def test_a_database_moves_only_when_it_is_closed(site, mode):
         assert database.execute("select a from t").fetchall() == [(7,)] and site.number() == 3
 
 
+def test_a_rollback_ends_a_hold_although_the_held_version_has_shared_a_path(site):
+    site.flags = [ALLOW]
+    files = {"themes/a.css": b"a"}
+    site.ship(1, [], files)
+    site.sync()
+    site.result(1)
+    with contextlib.closing(sqlite3.connect(site.current / "shop.db", isolation_level=None)) as database:
+        database.executescript("pragma journal_mode=wal; create table t(a)")
+        site.ship(2, ["shared = themes", "shared = shop.db"], files)
+        site.reports("failed", "held")
+        site.kill()
+        site.move(1)
+        site.sync()
+        site.result(1)
+        site.reports("current")
+
+
+def test_a_rollback_to_a_shared_path_reports_the_data_that_it_leaves(site):
+    site.flags = [ALLOW]
+    site.ship(1, ["shared = uploads"])
+    site.sync()
+    site.result(1)
+    site.ship(2, [])
+    site.result(2)
+    write_tree(site.current, {"uploads/late": b"late"})
+    site.move(1)
+    site.wait(lambda: any(each["kind"] == "left_behind" for each in site.warnings()), "the warning")
+    assert [each["paths"] for each in site.warnings() if each["kind"] == "left_behind"] == [["uploads"]]
+
+
 def test_a_crashed_database_moves_with_its_log(site):
     site.ship(1, [])
     site.once(ALLOW)

@@ -83,6 +83,19 @@ def test_the_file_travels_and_only_an_empty_one_removes_it(fleet, repo, is_repos
     fleet.publish("four", *flags)
 
 
+@pytest.mark.parametrize("is_repository", [False, True])
+def test_publish_warns_of_an_ended_sharing_and_a_removed_restart(fleet, repo, is_repository):
+    flags = repo if is_repository else ()
+    (fleet.site / FILE).write_text("shared = uploads/\nshared = shop.db\nexec = true\n")
+    fleet.publish("two", *flags)
+    (fleet.site / FILE).write_text("shared = uploads\nshared = shop.db\nexec = :\n")
+    assert "unlike" not in fleet.publish("three", *flags).stderr
+    (fleet.site / FILE).write_text("shared = shop.db\n")
+    for more in (("--dry-run",), ()):
+        warnings = fleet.publish("four", *flags, *more).stderr
+        assert "does not share uploads: " in warnings and "has no `exec`" in warnings
+
+
 def test_publish_takes_its_pace_from_the_file_unless_a_flag_says_otherwise(fleet):
     fleet.add("a", "b")
     (fleet.site / FILE).write_text("batch = 50%\nbake = 200ms\n")

@@ -158,7 +158,7 @@ def test_no_pull_changes_shared_data(site, server):
     for name, content in data.items():
         (site.current / name).write_bytes(content)
     site.push(release(2) | {"var/uploads/photo": b"theirs", ".env": b"theirs"})
-    site.pull(*flags, "--delete-anyway")
+    assert "it changes var/uploads/photo" in site.pull(*flags, "--delete-anyway", code=1).stderr
     site.push(release(3))
     site.pull(*flags)
     assert "still leads" in site.pull(*flags).stdout

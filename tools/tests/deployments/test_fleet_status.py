@@ -98,14 +98,15 @@ def test_the_recorded_reports_open(site):
     }
 
 
-def test_a_failure_stands_while_its_follower_restarts_and_its_output_stays_there(site):
+def test_a_failure_stands_while_its_follower_restarts_and_its_output_stands_apart(site):
     site.publish()
     site.deploy_once("healthy")
     with deploy(site, "web", "--check=true", "--exec", "echo hunter$((1 + 1)) >&2; false") as follower:
         await_states(site, healthy="current", web="failed")
         web = site.machines()["web"]
         assert (web["check"], web["exec"], brief(web)) == ("passed", "failed", ("failed", 1, ("exec", 1)))
-        assert "hunter2" in follower.stderr.read_text() and "hunter" not in json.dumps(site.status())
+        assert "hunter2" in follower.stderr.read_text() and "hunter" not in json.dumps(site.machines())
+        assert [each["output"] for each in site.status()["failed_commands"]] == ["hunter2"]
     release = site.work / "release"
     with deploy(site, "web", "--interval=7s", "--exec", f"until test -e {release}; do sleep 0.1; done") as follower:
         try:

@@ -65,7 +65,7 @@ package struct FileHold: Hashable, Sendable {
     let path = printable(isDirectory ? Array(paths[0].dropLast()) : paths[0])
     if obeysDeployFile, reason == .database {
       return "\(cause). For the publisher: to keep it, add the line 'shared = \(printable(paths[0]))' to "
-        + ".streamdiffdeploy. To release without it, \(lift)"
+        + ".streamdiffdeploy, and stop the application if it keeps the database open. To release without it, \(lift)"
     }
     let flag =
       "--shared \(shellCommandLine([path]))" + (reason == .excludedDatabase ? " instead of --exclude" : "")

@@ -14,23 +14,21 @@ struct FormerVersion {
   let versions: ReleaseVersions
   let early: EarlyRecords
 
+  /// One of the version's own files.
+  /// - Returns: `nil` if the version lacks it, or the source has the same file.
+  func replacedFile(_ path: [UInt8], limit: Int) async throws -> [UInt8]? {
+    guard !version.isUnusable, let record = try await records(of: [path])[path],
+      record.content != source.record(of: path)?.content
+    else { return nil }
+    return try await versions.versions.content(of: path, record, in: version, limit: limit)
+  }
+
   /// The patterns of the version's own ignore file. They stand in for `keptBack` if the version does not remember that, as
   /// one from an older publisher or server.
   /// - Returns: none if the source has the same file.
   func ignoredPatterns() async throws -> [String] {
-    let name = WalkSurvey.ignoreFile
-    guard let record = try await records(of: [name])[name],
-      record.content != source.record(of: name)?.content,
-      let bytes = try await versions.versions.content(
-        of: name, record, in: version, limit: ExcludeFile.maximumBytes)
-    else { return [] }
-    return (try? ExcludeFile.patterns(in: bytes)) ?? []
-  }
-
-  /// Whether the source lacks the version's deploy file, unless that is empty.
-  func hasLostDeployFile() async throws -> Bool {
-    guard !version.isUnusable, source.record(of: DeployFile.path) == nil else { return false }
-    return try await records(of: [DeployFile.path])[DeployFile.path]?.size ?? 0 > 0
+    let bytes = try await replacedFile(WalkSurvey.ignoreFile, limit: ExcludeFile.maximumBytes)
+    return (try? ExcludeFile.patterns(in: bytes ?? [])) ?? []
   }
 
   func facts(about facts: SourceFacts, allowing allowed: Set<Danger>) async throws -> FormerFacts {

@@ -11,12 +11,17 @@ final class SourceReview: PushReviewer {
   }
 
   private let allowed: Set<Danger>
+  private let deployFile: DeployFile?
   private let early: EarlyRecords
   private let observer: any TransferObserver
   private let state: Mutex<State> = Mutex(State())
 
-  init(allowing allowed: Set<Danger>, asking early: EarlyRecords, observer: any TransferObserver) {
+  init(
+    allowing allowed: Set<Danger>, deployFile: DeployFile?, asking early: EarlyRecords,
+    observer: any TransferObserver
+  ) {
     self.allowed = allowed
+    self.deployFile = deployFile
     self.early = early
     self.observer = observer
   }
@@ -56,8 +61,14 @@ final class SourceReview: PushReviewer {
       let reader = FormerVersion(
         version: version, source: source, attempt: attempt, versions: versions, early: early)
       do {
-        if !baseline.losesNoFile, !state.withLock(\.lacksDeployFiles), try await reader.hasLostDeployFile() {
-          return DeployFile.loss(since: version)
+        if !state.withLock(\.lacksDeployFiles),
+          let bytes = try await reader.replacedFile(DeployFile.path, limit: DeployFile.maximumBytes)
+        {
+          let isLost = source.record(of: DeployFile.path) == nil && !bytes.isEmpty
+          if isLost, !baseline.losesNoFile { return DeployFile.loss(since: version) }
+          if let deployFile, let earlier = try? DeployFile(parsing: bytes) {
+            for text in deployFile.omissions(from: earlier, of: version.name) { observer.warn(text) }
+          }
         }
         former = try await Self.read(reader, for: &facts, allowing: allowed)
       } catch {
