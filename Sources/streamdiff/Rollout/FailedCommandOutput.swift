@@ -14,7 +14,9 @@ struct FailedCommandOutput {
       let version = failure.content.map { " of \($0.name)" } ?? ""
       let names = machines.prefix(Self.listedMachines).joined(separator: ", ")
       let others = machines.count > Self.listedMachines ? " and others" : ""
-      lines.append("Last output of the \(failure.stage)\(version) on \(names)\(others):")
+      // The stage `exec` includes the first health checks.
+      let step = [.migrate: "migration", .exec: "start", .health: "health check"][failure.stage] ?? "check"
+      lines.append("Last output of the \(step)\(version) on \(names)\(others):")
       lines += failure.output.split(separator: "\n").map { "  | \($0)" }
     }
     if failures.count > Self.listedFailures { lines.append("and other failures; --json lists them") }
