@@ -86,7 +86,8 @@ extension PullRound {
     async throws
   {
     let files = hidden.files.filter { file in !trees.local.shared.contains { $0.path == file } }
-    guard !files.isEmpty, !trees.isReturn, let live = machine.live.content, live != machine.target.content,
+    guard !files.isEmpty, !trees.isReturn, machine.target.advances(from: machine.live),
+      let live = machine.live.content,
       // A source may have forgotten the live version. The report then has only a warning.
       let former = try? await driver.source.reader(of: live)
     else { return }

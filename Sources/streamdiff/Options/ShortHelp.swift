@@ -94,8 +94,7 @@ extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--service", "--remove", "--once", "--allow", "--check", "--exec", "--health", "--shared",
-    "--disposable", "--name",
-    "--rate-max", "--token-file", "--server", "--repo", "--json",
+    "--name", "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
 

@@ -14,7 +14,7 @@ struct Promote: ReleaseCommand {
 
       Every machine of FROM must run the version, and there must be at least one; otherwise the exit code is 1. It is 5 if \
       the version is older than that of TO, was withdrawn from TO, or would delete more than half of its files. The version's \
-      .streamdiffdeploy applies as for `publish`. --allow takes withdrawn and old-machines.
+      .streamdiffdeploy applies as for `publish`.
 
       With --repo, machines send no reports, so check those of FROM yourself.
 
