@@ -222,6 +222,7 @@ def test_a_failed_version_that_shares_a_path_does_not_restart_the_live_one(site)
     site.sync()
     site.result(1)
     assert site.take_log() == ["exec-1"] and (site.current / "uploads").is_symlink()
+    site.reports("current")
 
 
 def test_a_version_that_would_hide_its_own_change_shares_nothing(site):
@@ -300,6 +301,7 @@ def test_a_rollback_to_a_shared_path_reports_the_data_that_it_leaves(site):
     site.ship(1, ["shared = uploads"])
     site.sync()
     site.result(1)
+    write_tree(site.current, {"uploads/early": b"early"})
     site.ship(2, [])
     site.result(2)
     write_tree(site.current, {"uploads/late": b"late"})
