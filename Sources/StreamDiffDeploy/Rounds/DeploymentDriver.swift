@@ -241,7 +241,7 @@ final class DeploymentDriver: RoundDriver {
       // Wrong usage ends even an unattended follower, and an interrupted rollback does not wait for the source.
       _ = try await trees(for: nil)
       if !job.options.isDryRun { _ = try? await runRound(PullRun(of: job), isOffline: true) }
-      try await runUntilFirstEnds(tasks)
+      try await race(among: tasks)
     } catch {
       await site.removeSpare()
       throw error
@@ -254,7 +254,7 @@ final class DeploymentDriver: RoundDriver {
       tasks.append { try await self.waitForChangeOfSite() }
     }
     if machine.settings.hasHealth { tasks.append { try await self.saveHealth() } }
-    try await runUntilFirstEnds(tasks)
+    try await race(among: tasks)
   }
 
   private func runAudit() async throws {

@@ -98,9 +98,8 @@ package struct PullDriver: Sendable {
     do {
       guard let stable = source.stableSource else { return try await followSource(onRound) }
       if await channel?.followsStable() != true {
-        try await runUntilFirstEnds([
-          { try await followSource(onRound) }, { try await source.waitForStable() },
-        ])
+        try await race(
+          { try await followSource(onRound) }, { try await source.waitForStable() })
       }
       try Task.checkCancellation()
       try await moved(to: stable).followSource(onRound)
@@ -116,11 +115,10 @@ package struct PullDriver: Sendable {
     _ = try job.options.exclusions()
     let rounds = await makeRounds(channel)
     try await rounds.follow(following) {
-      try await runUntilFirstEnds([
+      try await race(
         { try await source.watch(following) },
         { try await runRounds(rounds, following, onRound) },
-        { try await passRetries(to: rounds, following) },
-      ])
+        { try await passRetries(to: rounds, following) })
     }
   }
 

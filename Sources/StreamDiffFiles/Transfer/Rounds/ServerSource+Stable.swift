@@ -33,11 +33,10 @@ extension ServerSource {
     quiet.heartbeats = following.heartbeats.map { (interval: $0.interval, reporter: nil) }
     let probe = quiet
     let source = ServerSource(client, keyspace, at: .stable, following: probe)
-    try await runUntilFirstEnds([
+    try await race(
       { try await source.watch(probe) },
       { try await probe.news.waitUnlessCancelled { $0.followed.target?.content == nil ? nil : () } },
-      { try await stableSearch.waitUnlessCancelled { $0.isFound ? () : nil } },
-    ])
+      { try await stableSearch.waitUnlessCancelled { $0.isFound ? () : nil } })
   }
 
   /// Returns if a follower may take the newest version. Otherwise it waits until the driver has changed to `stableSource`.

@@ -104,15 +104,6 @@ extension PullResult {
   }
 }
 
-/// Runs all tasks until one of them ends.
-package func runUntilFirstEnds(_ tasks: [@Sendable () async throws -> Void]) async throws {
-  try await withThrowingTaskGroup(of: Void.self) { group in
-    defer { group.cancelAll() }
-    for task in tasks { group.addTask { try await task() } }
-    try await group.next()
-  }
-}
-
 /// Returns only by throwing, when the task is cancelled.
 package func waitForCancellation() async throws {
   while true { try await Task.sleep(for: .seconds(3600)) }
