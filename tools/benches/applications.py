@@ -224,7 +224,7 @@ def switch(work: Path, _: Server) -> str:
         f"a release with {uploads:,} uploads takes {present:.3f} s, {present / former:.2f} of the former release's time"
     )
     require(present <= 1.1 * former, text)
-    return f"{text} ({processor()})"
+    return f"{text} ({processor()[0]})"
 
 
 PARTS: dict[str, Callable[[Path, Server], str]] = {"wordpress": wordpress, "django": django, "switch": switch}
