@@ -92,7 +92,7 @@ struct TreeBuilder {
     try await trees.loadLiftsForSharedLinks(of: incoming)
     try await FileThreads.run { try trees.checkSharedLinks(in: deployment) }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
-    if let current, mayHave(root, current), let build = try await confirm(current, in: deployment) {
+    if let current, trees.mayHold(root, in: current), let build = try await confirm(current, in: deployment) {
       return build
     }
     try await trees.checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
@@ -147,11 +147,6 @@ struct TreeBuilder {
     return await trees.deleteFiles(namedBy: lifts, in: deployment)
   }
 
-  /// A version that has failed may have shared a path of the live one, whose root then differs from its tree's name.
-  private func mayHave(_ root: Digest, _ current: TreeName) -> Bool {
-    current.matches(root) || trees.keepsEdits && trees.obeysDeployFile && !options.cache.readsEverything
-  }
-
   /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from added files and what `Build` lists.
   private func confirm(_ current: TreeName, in deployment: Deployment) async throws -> Build? {
     let screen = options.cache.readsEverything ? nil : trees.screen(of: current)
@@ -165,7 +160,7 @@ struct TreeBuilder {
     let isEqual =
       bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
     let keepsEdits = trees.keepsEdits && !options.cache.readsEverything
-    let isIntact = isEqual && mayHave(result.summary.root, current)
+    let isIntact = isEqual && trees.mayHold(result.summary.root, in: current)
     guard isIntact || keepsEdits else { return nil }
     let place = deployment.path(of: current)
     var inspection: TreeInspection?

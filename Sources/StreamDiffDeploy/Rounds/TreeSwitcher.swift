@@ -220,6 +220,11 @@ struct TreeSwitcher: Sendable {
     return hasRemoved
   }
 
+  /// A version that has failed may have shared a path of the live one, whose root then differs from its tree's name.
+  func mayHold(_ root: Digest, in current: TreeName) -> Bool {
+    current.matches(root) || keepsEdits && obeysDeployFile && !readsEverything
+  }
+
   /// Blocks.
   func prepareShared(in deployment: Deployment) throws {
     let links = SharedLinks(deployment: deployment, shared: local.shared)
