@@ -16,7 +16,8 @@ from test_concurrent_edits import expect_skipped, pull_held_at_sync, release
 
 server = own_keyspace
 
-PAGES = {f"page-{number}": b"%d" % number for number in range(6)}
+# Enough files that the loss of a database and its logs, whose pieces vary, stays far below the deletion guard.
+PAGES = {f"page-{number}": b"%d" % number for number in range(30)}
 MODES = pytest.mark.parametrize("mode", ["wal", "delete"])
 
 
