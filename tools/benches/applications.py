@@ -1,11 +1,11 @@
-"""tools/bench applications: real applications take releases, and nobody visits their machines. It needs root.
+"""tools/bench applications: releases real applications, with no step on a machine after its set-up. It needs root.
 
 usage: applications.py [wordpress] [django] [switch]
 
 wordpress  Debian's WordPress on MariaDB takes four releases and a rollback, while an editor installs a plugin and
            uploads files. `deploy` and PHP run as www-data, and `deploy` has no flag. Wanted: the site keeps its files.
 django     A project on PostgreSQL takes a migration on three machines, one that fails, and a change of its settings.
-           `deploy` and the application run as nobody. Wanted: no two runs of `migrate` overlap; the failed one
+           `deploy` and Django run as the user `nobody`. Wanted: no two runs of `migrate` overlap; the failed one
            switches no machine, and its traceback reaches the publisher.
 switch     The time of a one-line `publish` to one machine with 100,000 uploads in its tree, beside the former release
            with those uploads in `--shared`. Wanted: at most a tenth longer.
