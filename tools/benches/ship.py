@@ -10,13 +10,16 @@ from a new server, sends the first version over the link, and ends with a compar
   base      as laptop, with --base: a copy of the old version that the client has never scanned
   rollback  `rollback` after the last of those modes
 
-By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the larger rows, `libraries` at
-the other rates, a tenth of `files` and `weights`, and the rows of `tools/bench chart` in the other settings:
+By default it measures `line`, both JSON trees, `django`, `libraries` and `jar` at 200 Mbit/s. The targets are for
+`--repeats 5`. --all adds the larger rows, `libraries` at the other rates, a tenth of `files` and `weights`, and the
+rows of `tools/bench chart` in the other settings:
 
   one       one machine; the targets are for its medians at 200 Mbit/s
   uplink    the client uploads at 20 Mbit/s
   ten       ten machines share the link
   unknown   the server has restarted, so nobody knows the link's rate when the update begins
+
+On a slow link and to ten machines, an update may send at most a tenth more than with the former release.
 
 --jobs selects the tables. `updates` is the one above. `new-machines` has first copies for one and ten machines, beside
 `rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a
@@ -73,12 +76,7 @@ class CPUTarget(NamedTuple):
 
 LAPTOP_TOTAL = CPUTarget("all three processes", "laptop", lambda run: run.total_cpu)
 LAPTOP_TARGETS = (CPUTarget("the publisher", "laptop", lambda run: run.usage["client"].cpu), LAPTOP_TOTAL)
-JSON_TARGETS = (*LAPTOP_TARGETS, CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu))
-LIBRARY_TARGETS = (
-    *LAPTOP_TARGETS,
-    CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),
-    CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu),
-)
+TREE_TARGETS = (*LAPTOP_TARGETS, CPUTarget("all three processes", "fresh", lambda run: run.total_cpu))
 JAR_TARGETS = (CPUTarget("all three processes", "base", lambda run: run.total_cpu),)
 
 
@@ -88,8 +86,10 @@ class Row(NamedTuple):
     versions: Callable[[Path, float], Versions]
     # By mode, as ratios to rsync's time.
     targets: Mapping[str, float] = {}
-    # The bytes of both hops from a laptop, as a ratio to those of rsync.
-    laptop_bytes: float | None = None
+    # By mode, as ratios to the former release's time.
+    gains: Mapping[str, float] = {}
+    # By mode, the bytes of both hops as a ratio to those of rsync.
+    byte_targets: Mapping[str, float] = {}
     is_scalable: bool = False
     cpu_targets: tuple[CPUTarget, ...] = ()
 
@@ -98,32 +98,47 @@ def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versi
     return lambda work, _: versions(work)
 
 
+def json_row(releases: str, versions: Callable[[Path], Versions]) -> Row:
+    return Row(
+        f"JSON tree\nbotocore {releases}",
+        fixed(versions),
+        {"laptop": 0.65, "fresh": 0.8},
+        {"laptop": 0.85, "fresh": 0.7},
+        BYTE_TARGETS,
+        cpu_targets=TREE_TARGETS,
+    )
+
+
+BYTE_TARGETS = {"laptop": 0.5, "fresh": 1.0}
 ROWS = {
     "line": Row("Site of 20 pages\none line added", fixed(one_line), {"laptop": 0.55, "fresh": 0.55}),
     "django": Row(
         "Source tree\nDjango 5.1 to 5.2",
         fixed(source_tree),
-        {"laptop": 0.75, "fresh": 0.8},
-        laptop_bytes=0.3,
+        {"laptop": 0.5, "fresh": 0.55},
+        {"laptop": 0.7, "fresh": 0.7},
+        BYTE_TARGETS,
         cpu_targets=(LAPTOP_TOTAL,),
     ),
-    "json": Row(
-        "JSON tree\nbotocore 1.44.0 to 1.44.5",
-        fixed(json_tree_step),
-        {"laptop": 0.8, "fresh": 1.0},
-        laptop_bytes=0.3,
-        cpu_targets=JSON_TARGETS,
-    ),
-    "json-large": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree), cpu_targets=JSON_TARGETS),
+    "json": json_row("1.43.100 to 1.44.5", json_tree),
+    "json-step": json_row("1.44.0 to 1.44.5", json_tree_step),
     "libraries": Row(
         "Shared libraries\nNumPy 2.1.3 to 2.2.0",
         fixed(libraries),
-        {"laptop": 0.7, "fresh": 1.4},
-        laptop_bytes=0.17,
-        cpu_targets=LIBRARY_TARGETS,
+        {"laptop": 0.55, "fresh": 0.75},
+        {"laptop": 0.75, "fresh": 0.6},
+        BYTE_TARGETS,
+        cpu_targets=TREE_TARGETS,
     ),
-    "pandas": Row("Shared libraries\npandas 2.2.2 to 2.2.3", fixed(pandas_libraries), cpu_targets=LIBRARY_TARGETS),
-    "jar": Row("Fat jar\nOpenAPI Generator 7.14 to 7.15", lambda *_: fat_jar(), cpu_targets=JAR_TARGETS),
+    "pandas": Row("Shared libraries\npandas 2.2.2 to 2.2.3", fixed(pandas_libraries), cpu_targets=TREE_TARGETS),
+    "jar": Row(
+        "Fat jar\nOpenAPI Generator 7.14 to 7.15",
+        lambda *_: fat_jar(),
+        {"laptop": 0.45, "fresh": 0.8},
+        {"laptop": 0.6, "fresh": 0.6},
+        BYTE_TARGETS,
+        cpu_targets=JAR_TARGETS,
+    ),
     "jar-earlier": Row(
         "Fat jar\nOpenAPI Generator 7.13 to 7.14", lambda *_: earlier_fat_jar(), cpu_targets=JAR_TARGETS
     ),
@@ -134,7 +149,7 @@ ROWS = {
         "Generated weights, 300 MB\n0.74 % of the values changed",
         weights,
         {"laptop": 0.45, "fresh": 0.9},
-        laptop_bytes=0.01,
+        byte_targets={"laptop": 0.01},
         is_scalable=True,
         cpu_targets=LAPTOP_TARGETS,
     ),
@@ -142,15 +157,15 @@ ROWS = {
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
 JOBS = ("updates", "new-machines", "switches")
-DEFAULT_ROWS = ("line", "json", "libraries", "jar")
-SECOND_PAIRS = {"json": "json-large", "libraries": "pandas", "jar": "jar-earlier"}
+DEFAULT_ROWS = ("line", "json", "json-step", "django", "libraries", "jar")
+SECOND_PAIRS = {"libraries": "pandas", "jar": "jar-earlier"}
 MAIN_ROWS = [name for name in ROWS if name not in ("pandas", "jar-earlier", "step")]
 ROW_ON_ALL_LINKS = "libraries"
 SCALED_ROWS = ("files", "weights")
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
-CHART_ROWS = ("django", "json-large", "libraries", "jar")
+CHART_ROWS = ("django", "json", "libraries", "jar")
 RESULTS = ROOT / ".build/ship.json"
 
 # The bounds for the weights with a base.
@@ -159,6 +174,8 @@ SERVER_WRITES_MB = 750
 FOLLOWER_WRITE_CALLS = 1999
 # Ten times the data may take so many times as long.
 GROWTH = 11
+# Where bytes decide the time, an update may send so many times the bytes of the former release.
+MAX_BYTES_OVER_FORMER = 1.1
 
 
 class Setting(NamedTuple):
@@ -181,6 +198,10 @@ class Case(NamedTuple):
     # A tenth of the row's data, which is measured without rsync and the rollback.
     is_tenth: bool = False
     setting: str = "one"
+
+    @property
+    def needs_few_bytes(self) -> bool:
+        return self.link < MAIN_LINK or self.setting in ("uplink", "ten")
 
     @property
     def name(self) -> str:
@@ -286,9 +307,14 @@ def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
             name, seconds = f"{case.name}, {case.link} Mbit/s, {mode}:", median_seconds(runs[mode])
             if "rsync" in runs and (most := target(case, mode, scale)):
                 figures[f"{name} time over rsync's"] = (seconds / median_seconds(runs["rsync"]), most)
-            most = ROWS[case.row].laptop_bytes
-            if most and mode == "laptop" and "rsync" in runs:
+            if "rsync" in runs and (most := ROWS[case.row].byte_targets.get(mode)):
                 figures[f"{name} bytes over rsync's"] = (median_bytes(runs[mode]) / median_bytes(runs["rsync"]), most)
+            if before := runs.get(former(mode)):
+                if case == Case(case.row, MAIN_LINK) and (most := ROWS[case.row].gains.get(mode)):
+                    figures[f"{name} time over {FORMER_RELEASE}'s"] = (seconds / median_seconds(before), most)
+                if case.needs_few_bytes:
+                    ratio = median_bytes(runs[mode]) / median_bytes(before)
+                    figures[f"{name} bytes over {FORMER_RELEASE}'s"] = (ratio, MAX_BYTES_OVER_FORMER)
             if not case.is_tenth and (tenth := results.get(case._replace(is_tenth=True))):
                 figures[f"{name} time over that of a tenth"] = (seconds / median_seconds(tenth[mode]), GROWTH)
             if (case.name, mode, scale) == ("weights", "base", 1):
@@ -349,7 +375,7 @@ def parse_options() -> argparse.Namespace:
     rows.add_argument("--rows", nargs="+", choices=list(ROWS), default=DEFAULT_ROWS)
     rows.add_argument("--all", action="store_true", help="also the large rows and the other links")
     parser.add_argument("--jobs", nargs="+", choices=JOBS, default=JOBS[:2], help="(updates new-machines)")
-    parser.add_argument("--second-pairs", action="store_true", help="add another JSON tree, set of libraries and jar")
+    parser.add_argument("--second-pairs", action="store_true", help="add another set of libraries and another jar")
     parser.add_argument("--cpu-ratios", action="store_true", help="only the runs that the targets for CPU time need")
     add_former_flag(parser)
     parser.add_argument(
