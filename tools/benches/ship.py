@@ -19,7 +19,8 @@ rows of `tools/bench chart` in the other settings:
   ten       ten machines share the link
   unknown   the server has restarted, so nobody knows the link's rate when the update begins
 
-On a slow link and to ten machines, an update may send at most a tenth more than with the former release.
+On a slow link and to ten machines, an update may send at most a tenth more than with the former release. The rows that
+have targets against that release may also need at most a tenth more memory.
 
 --jobs selects the tables. `updates` is the one above. `new-machines` has first copies for one and ten machines, beside
 `rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a
@@ -176,6 +177,7 @@ FOLLOWER_WRITE_CALLS = 1999
 GROWTH = 11
 # Where bytes decide the time, an update may send so many times the bytes of the former release.
 MAX_BYTES_OVER_FORMER = 1.1
+MAX_MEMORY_OVER_FORMER = 1.1
 
 
 class Setting(NamedTuple):
@@ -299,6 +301,10 @@ def median_bytes(repeats: list[Shipment]) -> float:
     return statistics.median(each.push_bytes + each.pull_bytes for each in repeats)
 
 
+def median_memory(repeats: list[Shipment], role: str) -> float:
+    return statistics.median(each.memory[role] for each in repeats)
+
+
 def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
     """Each figure that has a bound, with that bound."""
     figures = {}
@@ -312,6 +318,9 @@ def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
             if before := runs.get(former(mode)):
                 if case == Case(case.row, MAIN_LINK) and (most := ROWS[case.row].gains.get(mode)):
                     figures[f"{name} time over {FORMER_RELEASE}'s"] = (seconds / median_seconds(before), most)
+                    for role in ROLES:
+                        ratio = median_memory(runs[mode], role) / median_memory(before, role)
+                        figures[f"{name} the {role}'s memory over {FORMER_RELEASE}'s"] = (ratio, MAX_MEMORY_OVER_FORMER)
                 if case.needs_few_bytes:
                     ratio = median_bytes(runs[mode]) / median_bytes(before)
                     figures[f"{name} bytes over {FORMER_RELEASE}'s"] = (ratio, MAX_BYTES_OVER_FORMER)

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import threading
@@ -56,6 +57,29 @@ def settle(pids: Sequence[int]) -> None:
         return are_quiet and all(map(is_idle, pids))
 
     wait_until(are_idle, 300, f"the processes {pids} to become idle", pause=0)
+
+
+@contextlib.contextmanager
+def peak_memory(pids: Sequence[int]) -> Iterator[dict[int, int]]:
+    """Yields the most resident bytes of each process during the block. It samples, because a process may end early."""
+    peaks = dict.fromkeys(pids, 0)
+    ended = threading.Event()
+    for pid in pids:
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+    def sample() -> None:
+        while not ended.wait(2 * SAMPLE_SECONDS):
+            for pid in pids:
+                if found := re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text()):
+                    peaks[pid] = int(found[1]) * 1024
+
+    with ThreadPoolExecutor(1) as pool:
+        sampler = pool.submit(sample)
+        try:
+            yield peaks
+        finally:
+            ended.set()
+        sampler.result()
 
 
 @contextlib.contextmanager

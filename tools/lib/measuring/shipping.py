@@ -11,7 +11,7 @@ import select
 import shutil
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,7 +20,7 @@ from background_command import BackgroundCommand
 from follower_bytes import link_bytes
 from lab import Lab
 from local_files import wait_until_cacheable
-from process_usage import Usage, cpu_during_thread, precise_cpu, profiled, settle, usage
+from process_usage import Usage, cpu_during_thread, peak_memory, precise_cpu, profiled, settle, usage
 from rsync import Rsync
 from streamdiff_tools import require, require_data, scratch
 from transfer_cost import rsync_transfer
@@ -48,6 +48,8 @@ class Shipment(NamedTuple):
     usage: dict[str, Usage]
     # The part of the server's CPU seconds during which it ran an encoder.
     encoding_cpu: float = 0
+    # By role, the most resident bytes of one process.
+    memory: Mapping[str, int] = {}
 
     @property
     def receiving_cpu(self) -> float:
@@ -235,6 +237,7 @@ class Pipeline(contextlib.ExitStack):
             rounds, link = [len(each.lines()) for each in self.followers], link_bytes(self.lab)
             before = {role: total_usage(each) for role, each in pids.items()}
             encoding = stack.enter_context(cpu_during_thread(self.server.process.pid, "sd-encoder"))
+            peaks = stack.enter_context(peak_memory(everyone))
             seconds, exit_seconds = self.time_switch(client)
             for follower, earlier in zip(self.followers, rounds, strict=True):
                 wait_for_switch(follower, earlier)
@@ -243,7 +246,9 @@ class Pipeline(contextlib.ExitStack):
             pushed = transferred(client.lines()[-1])
             lines = (line for each, count in zip(self.followers, rounds, strict=True) for line in each.lines()[count:])
             pulled = sum(map(transferred, lines))
-        return Shipment(seconds, exit_seconds, pushed, pulled, link_bytes(self.lab) - link, used, encoding.result())
+        memory = {role: max(peaks[pid] for pid in each) for role, each in pids.items()}
+        on_link = link_bytes(self.lab) - link
+        return Shipment(seconds, exit_seconds, pushed, pulled, on_link, used, encoding.result(), memory)
 
     def time_switch(self, client: BackgroundCommand) -> tuple[float, float]:
         """Releases the client, and sleeps until it has ended and every `current` leads to another tree.
