@@ -126,24 +126,25 @@ struct MirrorCommand: AsyncParsableCommand {
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
     options.onWarning = { Output.complain($0) }
-    let rounds = Count()
+    let (rounds, meter) = (Count(), SyncMeter())
     if follow {
       options.onRound = { round in
         rounds.add(1)
         let isNotable = rounds.value == 1 || round.compared || round.hasMovedChannel
-        if isNotable || json && round.entriesChanged > 0 { report(round) }
+        if isNotable || json && round.entriesChanged > 0 { report(round, meter) }
       }
     }
-    let meter = SyncMeter()
     let result = try await TerminalObserver(showsProgress: !json && !follow).show(.receiving(meter)) {
       try await source.mirror(keyspace.name, to: target, options: options, meter: meter)
     }
-    report(result)
+    report(result, meter)
   }
 
   // MARK: Output
 
-  private func report(_ round: MirrorResult) {
+  private func report(_ round: MirrorResult, _ meter: SyncMeter) {
+    let controller = ControllerOutput(
+      figures: meter.controllerFigures, given: tunables.given, isSender: false)
     guard json else {
       // Without a count of files, this may still be a directory, whose entries include pieces.
       let total =
@@ -155,7 +156,7 @@ struct MirrorCommand: AsyncParsableCommand {
         \(round.files?.changed ?? round.entriesChanged) changed, \(total) of \(readable(bytes: round.bytesLogical)) in all\
         \(round.expiringKeys > 0 ? ", \(round.expiringKeys) with deadlines" : "")
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
-        \(fixed(round.seconds, digits: 2)) s
+        \(fixed(round.seconds, digits: 2)) s\(controller.lines.map { "\n\($0)" }.joined())
         root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")\(([round] + round.others).map(channelLine).joined())
         """)
     }
@@ -180,7 +181,7 @@ struct MirrorCommand: AsyncParsableCommand {
           ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
           ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
           ("snapshot", .optional(round.snapshot?.rawValue)),
-          ("other_channels", .array(round.others.map { .object(channel(of: $0)) })),
+          ("other_channels", .array(round.others.map { .object(channel(of: $0)) })), controller.member,
         ] + channel(of: round)
       ).text)
   }

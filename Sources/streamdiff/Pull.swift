@@ -103,7 +103,8 @@ struct Pull: NamedCommand {
     @Flag(help: "Write to a Redis that lacks the space. If it evicts keys, the exit code is still 1.")
     var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
-    @Flag(name: .shortAndLong, help: "List each change as it is made.") var verbose = false
+    @Flag(name: .shortAndLong, help: "List each change as it is made, and sum up what the controller did.")
+    var verbose = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
     @Flag(help: "With --follow, wait for the first push.") var waitForKeyspace = false
     @Option(

@@ -29,9 +29,6 @@ struct PullRunner: Sendable {
   /// Takes the time between polls, which is `nil` for a single pull. Returns `nil` for a pull from a server.
   var openRepository: @Sendable (Duration?) throws -> RepositoryPull? = { _ in nil }
 
-  /// A follower says only once that its patches ignore some settings.
-  let needsPatchNote: AsyncCondition<Bool> = AsyncCondition(true)
-
   var deployment: DeploymentOptions? { options.deployment }
 
   func run(to location: TransferLocation) async throws {
@@ -76,11 +73,11 @@ struct PullRunner: Sendable {
     _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
   ) {
     let deploys = deployment != nil && !options.isDryRun
-    if result.patches > 0,
-      let note = TunableOptions.note(onPatchWith: options.requestedSettings, isStored: true),
-      needsPatchNote.withLock({ exchange(&$0, with: false) })
-    {
-      Output.complain(note)
+    var controller: ControllerOutput?
+    if !options.isDryRun, requests == nil, backup == nil {
+      controller = ControllerOutput(
+        figures: result.summary.controller, given: options.requestedSettings, isSender: false,
+        isVerbose: observer.listsChanges)
     }
     defer {
       DeploymentOutput.complain(
@@ -91,6 +88,7 @@ struct PullRunner: Sendable {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []
       if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
       if let time { members.append(("version_time", .string(readable(timestamp: time)))) }
+      if let controller { members.append(controller.member) }
       return print(result.json(adding: members).text)
     }
     for change in result.changes { print(change.plannedText) }
@@ -98,7 +96,8 @@ struct PullRunner: Sendable {
     let part =
       options.paths.map { printable(PathText.bytes($0)) }.joined(separator: ", ")
       + (options.paths.isEmpty ? "" : " of ")
-    print(result.summary.text("\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"))
+    let headline = "\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"
+    print(result.summary.text(headline, controllerLines: controller?.lines ?? []))
     if let requests {
       let date = time.map { "; that version is from \(readable(timestamp: $0))" } ?? ""
       print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests\(date)")

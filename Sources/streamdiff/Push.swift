@@ -135,7 +135,8 @@ struct Push: NamedCommand {
         valueName: "10m|30s"))
     var wait = TimeSpan(.seconds(600))
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
-    @Flag(name: .shortAndLong, help: "List each change as it is sent.") var verbose = false
+    @Flag(name: .shortAndLong, help: "List each change as it is sent, and sum up what the controller did.")
+    var verbose = false
     @Flag(help: "Keep running, and push again after every change.") var follow = false
     @Option(
       help: ArgumentHelp(
@@ -239,7 +240,6 @@ struct Push: NamedCommand {
       await file?.close()
       let result = try outcome.get()
       report(result)
-      if !flags.dryRun, repository.repo == nil { tunables.warn(ofIgnoredIn: result) }
       if let refusal = result.refusal { throw refusal }
       if result.hasFailed { throw Exit.failed }
       if result.unsupported.count > 0 || !result.kept.isEmpty || !result.held.isEmpty { throw Exit.partial }
@@ -263,6 +263,7 @@ struct Push: NamedCommand {
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
+    options.typedSettings = tunables.typed
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     options.refusesGit = repository.repo != nil && repository.keys.reading.encryptKey == nil
@@ -305,15 +306,23 @@ struct Push: NamedCommand {
     complain(ofKept: result.kept)
     complain(ofHeld: result.held)
     result.unsupported.complain()
+    var controller: ControllerOutput?
+    if !flags.dryRun, repository.repo == nil {
+      tunables.warn(ofIgnoredIn: result)
+      controller = ControllerOutput(
+        figures: result.summary.controller, given: tunables.given, isSender: true, isVerbose: flags.verbose)
+    }
     if server.json {
-      return Output.print(result.json(isDryRun: flags.dryRun).text)
+      let members = result.members(isDryRun: flags.dryRun) + [controller?.member].compactMap(\.self)
+      return Output.print(JSON.object(members).text)
     }
     for change in result.changes { Output.print(change.plannedText) }
     let what = flags.dryRun ? "would push" : "pushed"
     let headline =
       "\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"
       + (result.isPatched ? " as a patch" : "")
-    Output.print(result.summary.text(headline, isPresentRoot: flags.dryRun))
+    Output.print(
+      result.summary.text(headline, isPresentRoot: flags.dryRun, controllerLines: controller?.lines ?? []))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if let version = result.version {
       // Existing content that equals SOURCE becomes v1, so a push that changes nothing may have enabled versions.

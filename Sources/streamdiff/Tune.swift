@@ -14,7 +14,7 @@ struct Tune: ClientCommand {
         streamdiff tune rate-max= --peer 10.0.0.7
         streamdiff tune server-rate-max=400Mbit --all --persist
 
-      Without arguments it prints all tunables. NAME=VALUE sets one. NAME= or --reset NAME removes the setting, and \
+      Without arguments it prints all tunables. NAME=VALUE sets one, and prints what has changed. NAME= or --reset NAME removes the setting, and \
       with --persist removes it from the file too. The value then comes from DATA_DIR/tunables.conf, the flags of \
       `serve` or the default, in that order. --reset all removes all settings; without --peer, that includes those for \
       single peers. A command applies completely or not at all. Open sessions follow at once: the server changes what \
@@ -82,7 +82,7 @@ struct Tune: ClientCommand {
     if all { return try await runOnAllMembers(on: connection) }
     do {
       let output = try await connection.withClient(execute)
-      Output.print(server.json ? output.json.text : output.table)
+      Output.print(server.json ? output.json.text : output.text(isBrief: false))
     } catch {
       throw Exit.because(of: error, on: connection)
     }
@@ -106,7 +106,7 @@ struct Tune: ClientCommand {
       do {
         let addresses = try ServerOptions.addresses(in: memberAddress)
         let output = try await connection.redirected(to: addresses).withClient(execute)
-        if server.json { entries.append(output.json) } else { Output.print(output.brief) }
+        if server.json { entries.append(output.json) } else { Output.print(output.text(isBrief: true)) }
       } catch {
         let reason = ClientFailure(error)
         let outcome = isChange ? "was not tuned" : "did not show its settings"
@@ -127,7 +127,7 @@ struct Tune: ClientCommand {
   private func execute(on client: StreamDiffClient) async throws -> TuningOutput {
     let (settings, reset) = try requested()
     var tuning = try await client.tuning(peer: peer)
-    let former = isChange ? tuning.settings : nil
+    let former = isChange ? tuning : nil
     if isChange { tuning = try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist) }
     warn(of: settings, in: tuning)
     let output = TuningOutput(

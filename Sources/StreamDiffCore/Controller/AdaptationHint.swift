@@ -24,6 +24,8 @@ public struct AdaptationHint: Hashable, Sendable {
 public struct Setting: Hashable, Sendable {
   public var name: String
   public var value: String
+  /// In a hint: the receiver has decided this by itself, so it gives way to what the sender's user has set.
+  package var isSuggestion: Bool = false
 
   public init(name: String, value: String) { (self.name, self.value) = (name, value) }
 }

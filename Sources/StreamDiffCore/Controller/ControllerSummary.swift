@@ -11,6 +11,9 @@ package struct ControllerSummary: Sendable {
   private var patchLevels: ClosedRange<Int32>?
   private var reportedLevel: Int32?
   private var chunkBytes: [Codec: Double] = [:]
+  /// Plain bytes of the latest chunk, of the largest, and of the smallest that was full. A chunk that ends a patch or precedes
+  /// a pause is cut short, so a size counts as full when two chunks in a row have it.
+  private var sizes: (latest: Int, largest: Int, smallest: Int) = (0, 0, .max)
   /// From the peer's hello to the latest report.
   private var session: ClosedRange<Duration>?
   /// From the last event before the first chunk to the latest chunk, or to the latest report of bytes that were still travelling.
@@ -32,7 +35,10 @@ package struct ControllerSummary: Sendable {
   }
 
   /// Notes a chunk that has travelled. Its header does not tell its level, which is taken from the latest report.
-  package mutating func add(chunk codec: Codec, bytes: Int, now: Duration) {
+  package mutating func add(chunk codec: Codec, bytes: Int, plainBytes: Int, now: Duration) {
+    guard bytes > 0 else { return }
+    if plainBytes == sizes.latest { sizes.smallest = min(sizes.smallest, plainBytes) }
+    (sizes.latest, sizes.largest) = (plainBytes, max(sizes.largest, plainBytes))
     chunkBytes[codec, default: 0] += Double(bytes)
     sending = Self.extend(sending ?? session.map { $0.upperBound...$0.upperBound }, to: now)
     guard codec == .zstd, let level = reportedLevel else { return }
@@ -70,14 +76,20 @@ package struct ControllerSummary: Sendable {
     var figures = ControllerFigures(contentBytes: contentBytes, payloadBytes: payloadBytes)
     figures.roundTrip = roundTrip
     guard let session, payloadBytes > 0 else { return figures }
-    let hasPatches = Double(payloadBytes) > chunkBytes.values.reduce(0, +)
-    let time = (hasPatches ? nil : sending) ?? Self.extend(session, to: now)
+    let patchBytes = Double(payloadBytes) - chunkBytes.values.reduce(0, +)
+    figures.hasPatches = patchBytes > 0
+    if sizes.largest > 0 { figures.chunkSizes = min(sizes.smallest, sizes.largest)...sizes.largest }
+    let time = (figures.hasPatches ? nil : sending) ?? Self.extend(session, to: now)
     let seconds = (time.upperBound - time.lowerBound).seconds
     figures.seconds = seconds
     if lostBytes > wireBytes / 1000 { figures.loss = lostBytes / wireBytes }
     // A sender starts with zstd, also for data that does not shrink.
     let hasShrunk = payloadBytes < contentBytes - contentBytes / 200
-    if hasShrunk || hasPatches { figures.encoding = encoding }
+    if patchBytes > Double(payloadBytes) / 2 {
+      figures.encoding = .patches(levels: patchLevels)
+    } else if hasShrunk || !wasUsed(.none) {
+      figures.encoding = encoding
+    }
     guard seconds >= ControllerFigures.leastSeconds else { return figures }
     let parts = SpeedLimit.Part.allCases.filter {
       limitSeconds[$0, default: 0] >= seconds * Self.leastLimitShare
@@ -96,8 +108,7 @@ package struct ControllerSummary: Sendable {
   }
 
   private var encoding: ControllerFigures.Encoding {
-    if let levels, wasUsed(.zstd) { return .zstd(levels: levels) }
-    if wasUsed(.snappy) { return .snappy }
-    return chunkBytes.isEmpty ? .patches(levels: patchLevels) : .plain
+    if wasUsed(.zstd) { return .zstd(levels: levels ?? reportedLevel.map { $0...$0 }) }
+    return wasUsed(.snappy) ? .snappy : .plain
   }
 }

@@ -86,6 +86,7 @@ public struct ReleaseSource: Sendable {
   /// See `PushOptions.secrets`.
   package var secrets: [PullInput] = []
   package var settings: AdaptationSettings = .ofClient
+  package var typedSettings: Set<Tunable> = []
   package var trace: AdaptationTrace?
   /// What to publish in place of files. `path` then only names it.
   package var backup: (any BackupContent)?
@@ -141,6 +142,7 @@ public struct ReleaseSource: Sendable {
     options.cache = cache
     options.secrets = secrets
     options.settings = settings
+    options.typedSettings = typedSettings
     options.trace = trace
     options.deletesExcluded = true
     _ = try options.exclusions(for: .path(path))

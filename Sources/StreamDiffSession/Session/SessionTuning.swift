@@ -11,7 +11,8 @@ public final class SessionTuning: Sendable {
     var given: Set<Tunable>
     var requested: [Setting]
     var suggested: [Setting] = []
-    var isClient: Bool = false
+    /// What a client's user has set; `nil` on a server.
+    var typed: Set<Tunable>?
     var onChange: (@Sendable () -> Void)?
   }
 
@@ -27,9 +28,10 @@ public final class SessionTuning: Sendable {
   }
 
   /// For a push. Its minimums give way to the server's maximums.
-  package static func ofClient(_ settings: AdaptationSettings) -> SessionTuning {
+  /// - Parameter typed: the tunables that the user has set. Only the server's operator can replace them.
+  package static func ofClient(_ settings: AdaptationSettings, typed: Set<Tunable>) -> SessionTuning {
     let tuning = SessionTuning(settings)
-    tuning.state.withLock { $0.isClient = true }
+    tuning.state.withLock { $0.typed = typed }
     return tuning
   }
 
@@ -38,7 +40,9 @@ public final class SessionTuning: Sendable {
   /// Combines a sender's settings with those that its receiver requests.
   func negotiating(_ requested: [Setting], refused: CongestionControl?) -> SettingsNegotiation {
     state.withLock { state in
-      let own = state.isClient ? Self.lowerMinimums(of: state.settings, to: requested) : state.settings
+      let typed = state.typed?.map(\.rawValue)
+      let requested = requested.filter { !$0.isSuggestion || typed?.contains($0.name) != true }
+      let own = typed != nil ? Self.lowerMinimums(of: state.settings, to: requested) : state.settings
       return own.negotiating(requested, given: state.given, refused: refused)
     }
   }
@@ -62,8 +66,10 @@ public final class SessionTuning: Sendable {
     }
   }
 
-  /// Also requests a setting from the sender, unless this side's operator requests another value.
+  /// Also requests a setting from the sender, unless this side's operator or the sender's user has set that tunable.
   package func suggest(_ setting: Setting) {
+    var setting = setting
+    setting.isSuggestion = true
     let onChange = state.withLock { state in
       state.suggested = state.suggested.filter { $0.name != setting.name } + [setting]
       return state.onChange

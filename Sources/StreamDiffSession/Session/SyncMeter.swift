@@ -111,7 +111,25 @@ public final class SyncMeter: Sendable {
   /// Counts a chunk that travels.
   func count(travelling chunk: Chunk) {
     payloadBytes.add(chunk.payload.count)
-    summary.withLock { $0.add(chunk: chunk.header.codec, bytes: chunk.payload.count, now: .now - start) }
+    let (codec, plainBytes) = (chunk.header.codec, Int(chunk.header.plainLength))
+    summary.withLock {
+      $0.add(chunk: codec, bytes: chunk.payload.count, plainBytes: plainBytes, now: .now - start)
+    }
+  }
+
+  /// Counts a sender's message that this process only passes on.
+  package func count(relayed message: SyncMessage) {
+    switch message {
+    case .hello(let hello): update(peer: hello)
+    case .report(let report): update(report: report)
+    case .chunk(let chunk):
+      plainBytes.add(Int(chunk.header.plainLength))
+      count(travelling: chunk)
+    case .rootPatch(let bytes):
+      plainBytes.add(bytes.count)
+      payloadBytes.add(bytes.count)
+    default: break
+    }
   }
 
   /// Counts as reused what a pull has written from its patches beyond their size.

@@ -37,6 +37,7 @@ extension Setting {
   func fill(_ message: inout Streamdiff__V1__Setting, _ arena: inout MessageArena) {
     message.name = arena.string(name)
     message.value = arena.string(value)
+    message.suggested = isSuggestion ? 1 : 0
   }
 }
 
@@ -50,10 +51,11 @@ extension [Setting] {
     self = []
     for index in 0..<count {
       guard let message = messages?[index]?.pointee else { continue }
-      append(
-        Setting(
-          name: try ProtoCoding.string(message.name, "name", limit: Setting.textLimit),
-          value: try ProtoCoding.string(message.value, "value", limit: Setting.textLimit)))
+      var setting = Setting(
+        name: try ProtoCoding.string(message.name, "name", limit: Setting.textLimit),
+        value: try ProtoCoding.string(message.value, "value", limit: Setting.textLimit))
+      setting.isSuggestion = message.suggested != 0
+      append(setting)
     }
   }
 }

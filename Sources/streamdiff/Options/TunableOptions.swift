@@ -138,6 +138,8 @@ struct TunableOptions: ParsableArguments {
   /// The settings given on the command line.
   var given: [Setting] { values.map { Setting(name: $0.tunable.rawValue, value: $0.text) } }
 
+  var typed: Set<Tunable> { Set(values.map(\.tunable)) }
+
   /// A given setting that has no effect on a repository.
   var firstForServers: Setting? { given.first { $0.name != Tunable.rateMax.rawValue } }
 
@@ -169,30 +171,16 @@ struct TunableOptions: ParsableArguments {
     }
   }
 
-  /// Says which flags a finished push has not followed.
+  /// Says which flags the server's operator has overruled in a finished push.
   func warn(ofIgnoredIn result: PushResult) {
-    if let used = result.summary.settings, let own = try? settings(),
+    guard let used = result.summary.settings, let own = try? settings(),
       result.summary.controller.payloadBytes > 0
-    {
-      for (tunable, _) in values where used.text(of: tunable) != own.text(of: tunable) {
-        Output.complain(
-          "the server has replaced --\(tunable.rawValue) by \(used.text(of: tunable)); `tune` shows its settings"
-        )
-      }
+    else { return }
+    for (tunable, _) in values where used.text(of: tunable) != own.text(of: tunable) {
+      Output.complain(
+        "the server has replaced --\(tunable.rawValue) by \(used.text(of: tunable)); `tune` shows its settings"
+      )
     }
-    guard case .patches = result.summary.controller.encoding else { return }
-    if let note = Self.note(onPatchWith: given, isStored: false) { Output.complain(note) }
-  }
-
-  /// Names the settings that a transfer in patches does not use; `nil` if there are none.
-  static func note(onPatchWith settings: [Setting], isStored: Bool) -> String? {
-    let ignored = AdaptationSettings.ignoredByPatches(
-      among: settings.compactMap { Tunable(rawValue: $0.name) }, isStored: isStored)
-    guard !ignored.isEmpty else { return nil }
-    let flags = ignored.map { "--\($0.rawValue)" }.joined(separator: ", ")
-    return
-      "the changes travelled as a patch, to which \(flags) \(ignored.count == 1 ? "does" : "do") not apply; "
-      + "--delta never turns patches off"
   }
 
   /// The settings to request from a server. Only the server can check them against its own.

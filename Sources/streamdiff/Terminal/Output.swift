@@ -55,15 +55,6 @@ extension Output {
   }
 }
 
-/// Formats bytes in units of 1024, as tunables take them: "64MiB", "12.3MiB".
-func readable(binary bytes: some BinaryInteger) -> String {
-  var amount = Double(bytes)
-  var units = ["KiB", "MiB", "GiB"][...]
-  var unit = "B"
-  while amount >= 1024, let next = units.popFirst() { (amount, unit) = (amount / 1024, next) }
-  return "\(fixed(amount, digits: amount == amount.rounded() ? 0 : 1))\(unit)"
-}
-
 /// As `readable(unixTime:)`, for a field in which zero means that no time was recorded.
 func readable(timestamp: UInt64) -> String {
   timestamp > 0 ? readable(unixTime: timestamp) : "unknown"

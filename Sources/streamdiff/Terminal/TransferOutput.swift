@@ -15,15 +15,17 @@ extension TransferSummary {
 
   /// - Parameter what: "pushed" or the like.
   /// - Parameter isPresentRoot: whether the root is the one from before the changes, as in the dry run of a push.
-  func text(_ what: String, isPresentRoot: Bool = false) -> String {
+  /// - Parameter controllerLines: the controller's summary, if the user has asked for it.
+  func text(_ what: String, isPresentRoot: Bool = false, controllerLines: [String] = []) -> String {
     let rate = readable(bytes: UInt64(seconds > 0 ? Double(bytesLogical) / seconds : 0))
     let (sent, received) = (readable(bytes: bytesSent), readable(bytes: bytesReceived))
-    let controllerLine = seconds > 1 ? controller.text.map { "\n\($0)" } ?? "" : ""
+    let lines =
+      controllerLines.isEmpty && seconds > 1 ? [controller.text].compactMap(\.self) : controllerLines
     return """
       \(what): \(entriesChanged) changed, \(EntryCount(entriesTotal, areFiles: countsFiles)) of \(readable(bytes: bytesLogical)) in all
       sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\
       \(bytesReused > 0 ? ", reused \(readable(bytes: bytesReused))" : "")\
-      \(conflicts > 0 ? ", \(conflicts) conflicts" : "")\(controllerLine)
+      \(conflicts > 0 ? ", \(conflicts) conflicts" : "")\(lines.map { "\n\($0)" }.joined())
       \(isPresentRoot ? "present root" : "root") \(root)
       """
   }

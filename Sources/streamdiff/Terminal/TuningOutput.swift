@@ -8,34 +8,44 @@ struct TuningOutput {
   let address: String
   let peer: String?
   /// The settings before the command's change; `nil` if it changes nothing.
-  let former: [Setting]?
-
-  private var isChange: Bool { former != nil }
+  let former: ServerTunables?
 
   var member: String { "member \(tuning.nodeID) at \(address)" }
 
-  var table: String {
+  /// What the command has changed, or else all settings.
+  /// - Parameter isBrief: leaves out the settings that have their defaults.
+  func text(isBrief: Bool) -> String {
+    (former.map(changes) ?? (isBrief ? brief : table)).joined(separator: "\n")
+  }
+
+  private var table: [String] {
     let defaults = AdaptationSettings()
     let rows = tuning.settings.map { setting in
       let tunable = Tunable(rawValue: setting.name)
       let usual = tunable.map(defaults.text) ?? setting.value
-      var marks: [String] = usual == setting.value ? [] : ["* (default: \(usual))"]
-      if let old = formerValue(of: setting) { marks.append("was \(printable(old.utf8))") }
       return [
-        printable(setting.name.utf8), printable(setting.value.utf8), marks.joined(separator: ", "),
-        tunable?.purpose ?? "", tunable?.values ?? "",
+        printable(setting.name.utf8), printable(setting.value.utf8),
+        usual == setting.value ? "" : "* (default: \(usual))", tunable?.purpose ?? "", tunable?.values ?? "",
       ]
     }
     let heads = ["NAME", peer.map { "FOR \($0)" } ?? "VALUE", "CHANGED", "MEANING", "TAKES"]
-    return (TextTable.lines([heads] + rows) + peerLines + [isChange ? outcome : "settings of \(member)"])
-      .joined(separator: "\n")
+    return TextTable.lines([heads] + rows) + peerLines + ["settings of \(member)"]
   }
 
-  /// One line with the settings that differ from the defaults, and those of single peers below it.
-  var brief: String {
-    let settings = changed.isEmpty ? "all defaults" : Self.text(changed)
-    return (["\(isChange ? outcome : member); \(settings)"] + peerLines.map { "  \($0)" }).joined(
-      separator: "\n")
+  private var brief: [String] {
+    ["\(member); \(changed.isEmpty ? "all defaults" : Self.text(changed))"] + peerLines.map { "  \($0)" }
+  }
+
+  private func changes(since former: ServerTunables) -> [String] {
+    var lines = tuning.settings.compactMap { setting in
+      formerValue(of: setting).map { "\(Self.text([setting])), was \(printable($0.utf8))" }
+    }
+    if let peer { lines = lines.map { "for \(peer): \($0)" } }
+    for old in former.peers where !tuning.peers.contains(where: { $0.peer == old.peer }) {
+      lines.append("for \(printable(old.peer.utf8)): removed \(Self.text(old.settings))")
+    }
+    guard !lines.isEmpty else { return ["\(member) has these values already"] }
+    return lines + ["changed \(member); open sessions reached: \(tuning.sessions)"]
   }
 
   /// Explains the settings that have not returned to their defaults; `nil` if all have.
@@ -48,15 +58,13 @@ struct TuningOutput {
 
   /// - Returns: `nil` unless the command has changed the setting.
   private func formerValue(of setting: Setting) -> String? {
-    former?.first { $0.name == setting.name && $0.value != setting.value }?.value
+    former?.settings.first { $0.name == setting.name && $0.value != setting.value }?.value
   }
 
   private var changed: [Setting] {
     let defaults = AdaptationSettings()
     return tuning.settings.filter { Tunable(rawValue: $0.name).map(defaults.text) != $0.value }
   }
-
-  private var outcome: String { "changed \(member); open sessions reached: \(tuning.sessions)" }
 
   private var peerLines: [String] {
     tuning.peers.map { "for \(printable($0.peer.utf8)): \(Self.text($0.settings))" }

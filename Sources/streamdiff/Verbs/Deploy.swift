@@ -41,7 +41,8 @@ struct Deploy: AsyncParsableCommand {
   @Flag(help: "Stop the service, and delete its unit and token. DEST stays.") var remove = false
   @Flag(help: "Deploy the current version, and exit.") var once = false
   @Flag(help: "Only list what would be written and deleted.") var dryRun = false
-  @Flag(name: .shortAndLong, help: "List each change as it is made.") var verbose = false
+  @Flag(name: .shortAndLong, help: "List each change as it is made, and sum up what the controller did.")
+  var verbose = false
   @OptionGroup(title: "Source") var source: DeploymentSource
   @Option(
     help: ArgumentHelp(

@@ -119,6 +119,7 @@ struct Publish: ReleaseCommand {
     files.cache.readsEverything = checksum
     do { _ = try files.pushOptions(options) } catch { throw ValidationError(error.detail) }
     files.settings = try tunables.settings()
+    files.typedSettings = tunables.typed
     if base != nil, tunables.given.contains(Setting(name: Tunable.delta.rawValue, value: "never")) {
       Output.complain("--base has no effect with --delta never")
     }

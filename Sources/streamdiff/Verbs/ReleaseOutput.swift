@@ -57,7 +57,10 @@ struct ReleaseOutput: Sendable {
   private func upload(in record: ReleaseRecord) -> UploadOutput? {
     // The hints about a slow upload name flags of `publish`.
     guard let pushed = record.pushed, source?.backup == nil else { return nil }
-    guard connection.repository != nil else { return UploadOutput(pushed, waitSeconds: record.waitSeconds) }
+    guard connection.repository != nil else {
+      let given = source?.isDryRun == false ? tunables?.given : nil
+      return UploadOutput(pushed, waitSeconds: record.waitSeconds, given: given ?? [])
+    }
     return UploadOutput(pushed, waitSeconds: record.waitSeconds, toRepositoryWith: source?.settings)
   }
 

@@ -16,7 +16,9 @@ import Testing
       report.wireRate = 50_000_000
       report.minRTT = .microseconds(80_300)
       summary.add(report, now: pause * number)
-      if let codec = step.codec { summary.add(chunk: codec, bytes: step.bytes, now: pause * number) }
+      if let codec = step.codec {
+        summary.add(chunk: codec, bytes: step.bytes, plainBytes: 1 << 20, now: pause * number)
+      }
     }
     let payload = steps.reduce(0) { $0 + $1.bytes }
     return summary.text(contentBytes: 24_100_000, payloadBytes: UInt64(payload), now: pause * steps.count)
@@ -50,14 +52,14 @@ import Testing
   func lateReports(isPatch: Bool) throws {
     var summary = ControllerSummary()
     summary.begin(now: .seconds(1))
-    if !isPatch { summary.add(chunk: .none, bytes: 1_000_000, now: .seconds(5)) }
+    if !isPatch { summary.add(chunk: .none, bytes: 1_000_000, plainBytes: 1_000_000, now: .seconds(5)) }
     let line = summary.text(contentBytes: 1_000_000, payloadBytes: 1_000_000, now: .seconds(5))
     #expect(try #require(line).hasSuffix("(250.0 kB/s)"))
   }
 
   @Test("a report that has waited behind the data does not blame the sender") func queuedReport() {
     let steps: [Step] = [(6, nil, .zstd, 12_000_000), (6, .source, .zstd, 12_100_000)]
-    #expect(text(steps, pause: .seconds(20)) == "24.1 MB as 24.1 MB, not compressed (1.2 MB/s, 80 ms)")
+    #expect(text(steps, pause: .seconds(20)) == "24.1 MB as 24.1 MB, zstd 6 (1.2 MB/s, 80 ms)")
   }
 
   @Test("the round trip is that of the member which has greeted the client") func redirect() throws {
@@ -72,6 +74,20 @@ import Testing
     }
     let line = summary.text(contentBytes: 2000, payloadBytes: 1000, now: .seconds(1))
     #expect(try #require(line).hasSuffix(", 40 ms)"))
+  }
+
+  @Test("the full line has every figure, however short the transfer was") func full() {
+    var summary = ControllerSummary()
+    summary.begin(now: .zero)
+    #expect(summary.figures(contentBytes: 0, payloadBytes: 0, now: .zero).fullText == "no content was sent")
+    // The chunks of 700 and 90 bytes were cut short.
+    for size in [4096, 4096, 700, 8192, 90] {
+      summary.add(chunk: .zstd, bytes: 50, plainBytes: size, now: .milliseconds(100))
+    }
+    #expect(
+      summary.figures(contentBytes: 17174, payloadBytes: 250, now: .seconds(1)).fullText
+        == "17.2 kB as 250 B, zstd; too short to show a limit "
+        + "(2.5 kB/s, round trip not measured, no loss, chunks of 4KiB to 8KiB)")
   }
 
   @Test("a short transfer has no line") func short() {

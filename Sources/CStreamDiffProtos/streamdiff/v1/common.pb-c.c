@@ -327,7 +327,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__file_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__file_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__setting__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__setting__field_descriptors[3] =
 {
   {
     "name",
@@ -353,15 +353,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__setting__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "suggested",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Setting, suggested),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__setting__field_indices_by_name[] = {
   0,   /* field[0] = name */
+  2,   /* field[2] = suggested */
   1,   /* field[1] = value */
 };
 static const ProtobufCIntRange streamdiff__v1__setting__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor =
 {
@@ -371,7 +384,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor =
   "Streamdiff__V1__Setting",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Setting),
-  2,
+  3,
   streamdiff__v1__setting__field_descriptors,
   streamdiff__v1__setting__field_indices_by_name,
   1,  streamdiff__v1__setting__number_ranges,

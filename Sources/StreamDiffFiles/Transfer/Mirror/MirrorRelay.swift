@@ -94,7 +94,9 @@ final class MirrorRelay: Sendable {
       while true {
         let (bytes, message) = try await source.next()
         meter.messages.add(1)
-        meter.plainBytes.add(bytes.readableBytes)
+        if case .sync(let inner) = message, let sent = try? SyncMessage(decoding: inner) {
+          meter.count(relayed: sent)
+        }
         if case .origin(let origin) = message {
           isComparing.store(origin.compares, ordering: .relaxed)
           lastOrigin.withLock { $0 = origin }

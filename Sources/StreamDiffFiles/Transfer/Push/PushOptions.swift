@@ -54,6 +54,8 @@ public struct PushOptions: Sendable {
   /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings.ofClient
+  /// The tunables that the user has set.
+  package var typedSettings: Set<Tunable> = []
   package var trace: AdaptationTrace?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {

@@ -274,7 +274,7 @@ struct PushTransfer {
     if case .path(let path) = source, kind == .directory { session.topMode = TopMode(ofDirectoryAt: path) }
     session.writer = WriterName.current
     if !options.deletesExcluded { session.rules.exclusions = exclusions }
-    session.tuning = SessionTuning.ofClient(options.settings)
+    session.tuning = SessionTuning.ofClient(options.settings, typed: options.typedSettings)
     session.controller.trace = options.trace
     session.controller.refusals = CongestionRefusals { [observer] control, reason in
       observer.warn("--congestion \(control) is refused by the system, which keeps its own: \(reason)")

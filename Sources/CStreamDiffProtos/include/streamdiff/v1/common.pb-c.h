@@ -108,10 +108,14 @@ struct  Streamdiff__V1__Setting
   ProtobufCMessage base;
   char *name;
   char *value;
+  /*
+   * in a hint: no operator has set this, so the sender ignores it if its own user has set that tunable
+   */
+  protobuf_c_boolean suggested;
 };
 #define STREAMDIFF__V1__SETTING__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__setting__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
 
 
 /*
