@@ -12,6 +12,8 @@ final class CommittedEntry: Sendable {
   let completion: ProposalCompletion?
   /// Whether it changes entries outside a push or a mirror. Only the state machine and watchers look into such a command.
   let isPlainWrite: Bool
+  /// Whether its proposer wants positions within its batch, which takes the state directly before it.
+  let isOfStream: Bool
   /// Where the log has the command's pieces.
   let places: PlacedPieces?
 
@@ -23,8 +25,10 @@ final class CommittedEntry: Sendable {
     self.completion = completion
     if case .operations(let batch) = self.command {
       isPlainWrite = batch.fence == .zero && batch.operations.count > 0 && batch.mirrorPosition == nil
+      isOfStream = batch.patchEnds != nil
     } else {
       isPlainWrite = false
+      isOfStream = false
     }
   }
 
@@ -70,7 +74,8 @@ final class ApplyQueue: Sendable {
   /// Nothing follows; what is queued is still taken.
   func close() { mailbox.add { $0.isClosed = true } }
 
-  /// A batch ends with the first entry that wants a view, which must show the state at that entry's index.
+  /// A batch ends with the first entry that wants a view, which must show the state at that entry's index. An entry of a
+  /// stream is a batch of its own.
   /// - Returns: `nil` when there is no work now.
   func take() -> Work? {
     mailbox.take { content in
@@ -83,9 +88,9 @@ final class ApplyQueue: Sendable {
       var bytes = 0
       while !content.entries.isEmpty, batch.count < limits.batchEntries {
         bytes += content.entries[0].bytes
-        guard batch.isEmpty || bytes <= limits.batchBytes else { break }
+        guard batch.isEmpty || bytes <= limits.batchBytes && !content.entries[0].isOfStream else { break }
         let next = content.entries.removeFirst()
-        let isLast = !next.isPlainWrite && next.wantsView
+        let isLast = next.isOfStream || !next.isPlainWrite && next.wantsView
         batch.append(next)
         if isLast { break }
       }

@@ -123,6 +123,7 @@ final class ApplyWorker {
   /// Commits one batch.
   /// - Returns: how many of the entries it holds, from the first on.
   private func commit(_ waiting: ArraySlice<CommittedEntry>) throws(Obstacle) -> Int {
+    let sealPatches = waiting.first.flatMap(trees.prepareSeals)
     let (transaction, outcomes) = try prepare(waiting)
     let entries = waiting.prefix(outcomes.count)
     guard let first = entries.first, let last = entries.last else { return 0 }
@@ -161,6 +162,8 @@ final class ApplyWorker {
       guard let completion = entry.completion else { continue }
       if case .seal(let keyspace) = entry.command {
         trees.seal(keyspace, at: applied, completion: completion)
+      } else if let sealPatches {
+        sealPatches(outcome, completion)
       } else {
         completion(.success(Applied(index: entry.id.index, outcome: outcome, view: nil)))
       }

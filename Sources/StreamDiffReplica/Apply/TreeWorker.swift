@@ -19,6 +19,15 @@ final class TreeWorker {
     let completion: Completion
   }
 
+  /// Asks for the positions within an applied batch of a stream.
+  private struct Patches: Sendable {
+    let batch: OperationBatch
+    /// Has the state directly before the batch.
+    let refresh: Result<TreeRefresh, StorageError>
+    let applied: Applied
+    let completion: ProposalCompletion
+  }
+
   /// Asks for the root of the whole state at the index of a mark.
   private struct Mark: Sendable {
     let refresh: TreeRefresh
@@ -29,6 +38,7 @@ final class TreeWorker {
 
   private struct Content: Sendable {
     var seals: [Seal] = []
+    var patches: [Patches] = []
     var mark: Mark?
     var requests: [Request] = []
     var closed: ReplicaError?
@@ -36,6 +46,7 @@ final class TreeWorker {
 
   private enum Work: Sendable {
     case seals([Seal])
+    case patches([Patches])
     case mark(Mark)
     case requests([Request])
     case finished
@@ -49,6 +60,11 @@ final class TreeWorker {
   private var nextLeaves: Duration?
   /// Time between two parts of them, in which commits go on.
   private static let leavesPeriod = Duration.milliseconds(5)
+  /// By keyspace id, the tree behind the last batch of a stream. The next batch needs no refresh unless a commit came between.
+  private var streamed: [UInt32: (tree: MerkleTree, index: LogIndex, expiry: Duration)] = [:]
+  private static let streamedLifetime: Duration = .seconds(5)
+  /// Whether the last step has served streams. They take turns with all other work, since they may never pause.
+  private var hasServedStreams: Bool = false
 
   init(
     store: StateStore, status: ReplicaStatus, unapplied: UnappliedChanges,
@@ -82,6 +98,20 @@ final class TreeWorker {
     }
   }
 
+  /// Takes the state before an entry of a stream. Call it on the thread that commits.
+  /// - Returns: what completes the entry after its commit; `nil` for other entries.
+  func prepareSeals(of entry: CommittedEntry) -> (
+    (StateMachine.Outcome, @escaping ProposalCompletion) -> Void
+  )? {
+    guard entry.isOfStream, let batch = entry.command.batch else { return nil }
+    let refresh = Result { () throws(StorageError) in try store.beginRefresh(of: [batch.keyspace]) }
+    return { [mailbox] outcome, completion in
+      let applied = Applied(index: entry.id.index, outcome: outcome, view: nil)
+      let patches = Patches(batch: batch, refresh: refresh, applied: applied, completion: completion)
+      mailbox.add { $0.patches.append(patches) }
+    }
+  }
+
   /// `completion` gets the root of the whole state as it is now, unless another mark comes before it is found. Call it on the
   /// thread that commits, before the next commit.
   func mark(_ completion: @escaping MarkCompletion) {
@@ -97,7 +127,10 @@ final class TreeWorker {
   func close(_ reason: ReplicaError) { mailbox.add { if $0.closed == nil { $0.closed = reason } } }
 
   func step(now: Duration) -> Step {
+    let mayWait = exchange(&hasServedStreams, with: false)
     let work: Work? = mailbox.take { content in
+      let yields = mayWait && (!content.seals.isEmpty || content.mark != nil || !content.requests.isEmpty)
+      if !content.patches.isEmpty, !yields { return .patches(exchange(&content.patches, with: [])) }
       if !content.seals.isEmpty {
         defer { content.seals = [] }
         return .seals(content.seals)
@@ -116,6 +149,12 @@ final class TreeWorker {
         seal.completion(result(seal.refresh.view, failures, of: seal.keyspace))
         adopt(seal.refresh)
       }
+    case .patches(let batches):
+      hasServedStreams = true
+      for patches in batches {
+        let result = Result { () throws(StorageError) in try positions(in: patches, now: now) }
+        patches.completion(result.mapError { ReplicaError(reading: $0) })
+      }
     case .mark(let mark):
       mark.completion(root(of: mark.refresh))
       adopt(mark.refresh)
@@ -125,9 +164,35 @@ final class TreeWorker {
       return .ended
     case nil:
       storeLeaves(now)
-      return .idle(until: nextLeaves)
+      streamed = streamed.filter { $0.value.expiry > now }
+      return .idle(until: nextLeaves ?? streamed.values.map(\.expiry).min())
     }
     return .again
+  }
+
+  private func positions(in patches: Patches, now: Duration) throws(StorageError) -> Applied {
+    var applied = patches.applied
+    guard case .advanced(let advance) = applied.outcome else { return applied }
+    let (refresh, name) = (try patches.refresh.get(), patches.batch.keyspace)
+    let keyspace = refresh.view.keyspace(named: name)
+    var known: MerkleTree?
+    if let keyspace, let last = streamed[keyspace.id], refresh.view.lastChange(of: keyspace) <= last.index {
+      known = last.tree
+    } else {
+      if let error = run(refresh)[name] { throw error }
+      adopt(refresh)
+    }
+    do throws(StorageError) {
+      var patched = try PatchedTree(of: name, in: refresh.view, known: known)
+      applied.positions = try patched.apply(patches.batch, conflicts: Set(advance.conflicts)).mapValues {
+        SyncPosition(index: patches.applied.index, content: $0)
+      }
+      if let keyspace { streamed[keyspace.id] = (patched.tree, applied.index, now + Self.streamedLifetime) }
+      return applied
+    } catch {
+      status.noteDamage(error)
+      throw error
+    }
   }
 
   private func root(of refresh: TreeRefresh) -> Result<MarkedViews.Marked, ReplicaError> {

@@ -7,6 +7,8 @@ public struct Applied: Sendable {
   public package(set) var outcome: StateMachine.Outcome
   /// The state exactly at `index`, with the Merkle tree of the keyspace that the command seals; `nil` after other commands.
   public let view: StateView?
+  /// The keyspace at each of the batch's `patchEnds`.
+  package var positions: [Ordinal: SyncPosition] = [:]
 }
 
 /// Called once, on a thread of the replica: it must not block.

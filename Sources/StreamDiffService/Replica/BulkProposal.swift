@@ -109,6 +109,7 @@ final class BulkProposal: Sendable {
     if case .refused = first.outcome { return earlier }
     guard case .success(var second) = later else { return later }
     second.outcome = first.outcome.followed(by: second.outcome)
+    second.positions.merge(first.positions) { $1 }
     return .success(second)
   }
 }

@@ -51,6 +51,8 @@ public final class ReplicaSink: SyncSink {
     /// Goes into the command with the last run of a patch.
     var mirrorPosition: MirrorPosition?
     var writesDraft = false
+    /// See `SinkOpening.isStream`.
+    var isStream: Bool = false
     var fillsBatches: Bool = false
     /// The bytes of all commands so far, and how many of the waiting runs may wait no longer.
     var gatheredBytes: Int = 0
@@ -129,10 +131,13 @@ public final class ReplicaSink: SyncSink {
     let outcome = try await replica.propose(.openSession(opening)).outcome
     switch outcome {
     case .opened(let record):
-      state.withLock { $0.fence = record.fence }
+      let isStream = kind == .plain && !keyspace.isHidden && sender.root == nil && sender.patchOffer == nil
+      state.withLock { ($0.fence, $0.isStream) = (record.fence, isStream) }
       let content = try await self.content()
       try await marker.opened(for: sender, fence: record.fence, isEqual: sender.root == content.tree.root)
-      return SinkOpening(content: content, lastOrdinal: record.lastOrdinal, conflicts: record.conflicts)
+      var start = SinkOpening(content: content, lastOrdinal: record.lastOrdinal, conflicts: record.conflicts)
+      start.isStream = isStream
+      return start
     case .refused(let refusal): throw SyncProtocolError(refusal)
     case .none, .applied, .advanced, .expired, .published:
       preconditionFailure("a session was opened as \(outcome)")
@@ -339,20 +344,23 @@ public final class ReplicaSink: SyncSink {
       fence: state.withLock { $0.fence },
       operations: EncodedOperations(joining: runs.map(\.operations.operations)))
     if runs.last?.operations.endsPatch == true { batch.mirrorPosition = state.withLock { $0.mirrorPosition } }
+    if state.withLock({ $0.isStream }) {
+      batch.patchEnds = runs.filter(\.operations.endsPatch).map(\.operations.lastOrdinal)
+    }
     return batch
   }
 
   // MARK: Results
 
-  /// Called on the apply thread.
+  /// Called on a thread of the replica, in the order of the commands.
   private func finished(_ runs: [Run], bytes: Int, _ result: Result<Applied, ReplicaError>) {
     switch result {
     case .success(let applied):
       switch applied.outcome {
       case .applied(_, let conflicts):
-        settle(runs, bytes: bytes, .success((applied.index, conflicts)))
+        settle(runs, bytes: bytes, .success((applied, conflicts)))
       case .advanced(let advance):
-        settle(runs, bytes: bytes, .success((applied.index, advance.conflicts)))
+        settle(runs, bytes: bytes, .success((applied, advance.conflicts)))
       case .refused(let refusal):
         settle(runs, bytes: bytes, .failure(SyncProtocolError(refusal)))
       case .none, .opened, .expired, .published:
@@ -366,14 +374,16 @@ public final class ReplicaSink: SyncSink {
   }
 
   private func settle(
-    _ runs: [Run], bytes: Int, _ result: Result<(index: LogIndex, conflicts: [Ordinal]), any Error>
+    _ runs: [Run], bytes: Int, _ result: Result<(entry: Applied, conflicts: [Ordinal]), any Error>
   ) {
     switch result {
     case .success(let applied):
       for run in runs {
         let first = run.operations.firstOrdinal
         let conflicts = applied.conflicts.count { $0 >= first && $0 <= run.operations.lastOrdinal }
-        run.done(.success(AppliedRun(index: applied.index, conflicts: conflicts)))
+        var result = AppliedRun(index: applied.entry.index, conflicts: conflicts)
+        if run.operations.endsPatch { result.position = applied.entry.positions[run.operations.lastOrdinal] }
+        run.done(.success(result))
       }
       state.update { state in
         state.acceptedBytes -= bytes

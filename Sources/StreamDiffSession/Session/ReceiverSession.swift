@@ -2,7 +2,7 @@ import DequeModule
 import StreamDiffCore
 
 /// Drives a `SyncReceiver`: one task receives messages, decodes chunks and hands their operations to the sink; one sends.
-/// A sink without room makes the first one wait, and so the sender.
+/// A sink without room makes the first one wait, and so the sender. So does a seal, except in a stream of patches.
 final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable {
   private struct State {
     var machine: SyncReceiver
@@ -52,6 +52,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private let deadlines: ReceiverDeadlines
   /// The last operation that was decided over earlier connections.
   private let lastOrdinal: Ordinal
+  /// See `SinkOpening.isStream`.
+  private let isStream: Bool
   /// The sending task waits here for messages, the receiving task for the sink or for room to send.
   private let state: AsyncCondition<State>
 
@@ -68,6 +70,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     self.options = options
     deadlines = ReceiverDeadlines(options)
     lastOrdinal = opening.lastOrdinal
+    isStream = opening.isStream
     let content = opening.content
     var configuration = SyncReceiver.Configuration(
       keyspace: options.keyspace, kind: options.kind, tree: content.tree,
@@ -80,9 +83,10 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.mark = options.mark
     configuration.opening = sender
+    configuration.isStream = opening.isStream
     // An empty receiver has nothing to reuse, except the pieces of earlier files.
     let mayReuse = resumeState.allowsDeltas && (content.tree.count > 0 || options.kind == .directory)
-    let deltas = mayReuse ? DeltaReceiver(content, space: options.spool) : nil
+    let deltas = mayReuse && !opening.isStream ? DeltaReceiver(content, space: options.spool) : nil
     configuration.takesDeltas = deltas != nil && content.tree.count > 0
     configuration.holdsPieces = deltas != nil
     state = AsyncCondition(
@@ -118,6 +122,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func receiveAll(_ opening: SyncMessage?) async throws -> SyncOutcome {
     resumeState.connectionBegan()
     try await perform(state.withLock { $0.machine.start() })
+    // A stream never reads the content, and may last for days.
+    if isStream { state.withLock { $0.content = UnreadContent() } }
     options.tuning.whenChanged { [weak self] in self?.requestSettings() }
     requestSettings()
     let decoder = ChunkDecoder(firstOrdinal: lastOrdinal + 1)
@@ -197,7 +203,10 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let bytes = Int(chunk.header.plainLength)
     await guideSender(after: chunk, decoder)
     let begun = decoder.now
-    let parts = try decoder.decode(chunk, takesDeltas: state.withLock { $0.deltas != nil })
+    var parts = try decoder.decode(chunk, takesDeltas: state.withLock { $0.deltas != nil })
+    if isStream, chunk.isLast, parts.isEmpty {
+      parts = [.run(OperationRun(firstOrdinal: chunk.header.firstOrdinal, operations: .none))]
+    }
     let decoded = decoder.now
     // One group at a time: the sink limits rebuilt bytes, however few bytes they took on the wire.
     for (number, part) in parts.enumerated() {
@@ -273,6 +282,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   }
 
   private func apply(_ run: OperationRun) async throws {
+    // A sender that reads no results is stopped by flow control.
+    if isStream { try await wait { $0.runsInFlight + $0.outgoing.queued < SyncLimits.sealsInFlight } }
     meter.operations.add(run.count)
     state.withLock { $0.runsInFlight += 1 }
     do {
@@ -298,6 +309,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
         let actions = state.machine.applied(
           through: run.lastOrdinal, index: applied.index, conflicts: state.conflicts)
         for case .send(let message) in actions { state.outgoing.add(message) }
+        if let position = applied.position { state.outgoing.add(state.machine.sealed(at: position)) }
       case .failure(let error): if state.failure == nil { state.failure = error }
       }
     }
@@ -366,6 +378,12 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
 
   /// Ends all waits.
   private func end() { state.update { $0.isOver = true } }
+}
+
+/// Takes the place of content that its session has released.
+private struct UnreadContent: SyncContent {
+  let tree: MerkleTree = MerkleTree()
+  func readRecords(from: [UInt8], to: [UInt8]?, limit: Int, into: inout [DigestRecord]) {}
 }
 
 /// Decodes chunks and measures how long that takes. Used by the receiving task alone.

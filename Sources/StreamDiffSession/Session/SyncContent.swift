@@ -123,6 +123,8 @@ public struct SinkOpening: Sendable {
   /// The last operation of the session that was decided over earlier connections, and how many were conflicts.
   public var lastOrdinal: Ordinal
   public var conflicts: UInt64
+  /// Whether the sink reports `AppliedRun.position` for each run that ends a patch, so that the session never has it seal.
+  package var isStream: Bool = false
 
   public init(content: any SyncContent, lastOrdinal: Ordinal = .zero, conflicts: UInt64 = 0) {
     (self.content, self.lastOrdinal, self.conflicts) = (content, lastOrdinal, conflicts)
@@ -135,6 +137,8 @@ public struct AppliedRun: Hashable, Sendable {
   public var index: LogIndex
   /// Operations of this run that were refused because what they replace had changed.
   public var conflicts: Int
+  /// The content behind a run that ends a patch of a stream.
+  package var position: SyncPosition?
 
   public init(index: LogIndex = .zero, conflicts: Int = 0) {
     (self.index, self.conflicts) = (index, conflicts)

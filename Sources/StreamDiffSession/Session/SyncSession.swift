@@ -30,16 +30,20 @@ public enum SyncSession {
   /// Brings what the sender sends into `sink`.
   /// - Parameter opening: the sender's hello, where it has been read already.
   /// - Throws: `SyncProtocolError`, `SyncLocalError`, what the sink throws, or what the transport throws.
-  package static func runReceiver(
-    sink: some SyncSink, over transport: some SyncTransport, options: ReceiverOptions, pool: ReadPool,
+  package static func runReceiver<Sink: SyncSink, Transport: SyncTransport>(
+    sink: Sink, over transport: Transport, options: ReceiverOptions, pool: ReadPool,
     opening: SyncMessage? = nil
   ) async throws -> SyncReport {
     var sender: Hello?
     if case .hello(let hello) = opening { sender = hello }
-    let start = try await sink.open(for: sender)
-    try await options.onOpen?(start.content)
-    let session = ReceiverSession(
-      sink: sink, opening: start, sender: sender, transport: transport, options: options, pool: pool)
+    let session: ReceiverSession<Sink, Transport>
+    // Only the session may keep the content, which holds a view of the state.
+    do {
+      let start = try await sink.open(for: sender)
+      try await options.onOpen?(start.content)
+      session = ReceiverSession(
+        sink: sink, opening: start, sender: sender, transport: transport, options: options, pool: pool)
+    }
     var report = try await report(of: options.meter) { try await session.run(opening: opening) }
     report.hasLeft = session.hasLeft
     return report

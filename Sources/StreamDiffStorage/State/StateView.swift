@@ -39,6 +39,11 @@ public final class StateView: EntryView {
   package var writers: WriterRecords { WriterRecords(state.writers) }
   var sessions: SessionTable { state.sessions }
 
+  /// The index of the last commit that has changed the keyspace; zero if none has since the state was opened.
+  package func lastChange(of keyspace: KeyspaceRecord) -> LogIndex {
+    state.lastChanges[keyspace.id]?.upperBound ?? .zero
+  }
+
   /// Whether a key of the keyspace has ever had a deadline. Reads nothing.
   package func mayHaveDeadlines(_ name: KeyspaceName) -> Bool { state.expiring.contains(name) }
 

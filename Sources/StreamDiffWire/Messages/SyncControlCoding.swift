@@ -31,6 +31,7 @@ extension Hello {
     awaitsTurn = message.awaits_turn != 0
     mark = try ProtoCoding.index(message.mark, "mark")
     openRequests = message.open_requests
+    sealsInFlight = message.seals_in_flight
     takesDeltas = message.takes_deltas != 0 && message.takesEveryDelta
     takesHeldPieces = message.takes_held_pieces != 0
     takesSnappy = message.takes_snappy != 0
@@ -87,6 +88,7 @@ extension Hello {
     message.awaits_turn = awaitsTurn ? 1 : 0
     message.mark = mark.rawValue
     message.open_requests = openRequests
+    message.seals_in_flight = sealsInFlight
     message.takes_deltas = takesDeltas ? 1 : 0
     message.takes_held_pieces = takesHeldPieces ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0

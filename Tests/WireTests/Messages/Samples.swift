@@ -146,6 +146,7 @@ enum Samples {
     hello.exclude = ["*.log", "/käse/"]
     hello.mark = LogIndex(11)
     hello.openRequests = 12
+    hello.sealsInFlight = 1024
     (hello.patchEffort, hello.knownLink) = (.quick, KnownLink(rate: 13, roundTrip: .microseconds(14)))
     return hello
   }

@@ -1283,7 +1283,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[49] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[50] =
 {
   {
     "role",
@@ -1873,6 +1873,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "seals_in_flight",
+    90,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, seals_in_flight),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1907,6 +1919,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
+  49,   /* field[49] = seals_in_flight */
   32,   /* field[32] = served_version */
   4,   /* field[4] = session */
   43,   /* field[43] = takes_deflate_frames */
@@ -1925,7 +1938,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[6 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[7 + 1] =
 {
   { 1, 0 },
   { 29, 24 },
@@ -1933,7 +1946,8 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[6 + 1] =
   { 50, 34 },
   { 60, 35 },
   { 80, 48 },
-  { 0, 49 }
+  { 90, 49 },
+  { 0, 50 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1943,10 +1957,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  49,
+  50,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  6,  streamdiff__v1__hello__number_ranges,
+  7,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -3,6 +3,8 @@ package struct BatchPart: Sendable {
   /// The compressed size of operations is estimated from samples of this size.
   private static let sampleBytes: Int = 2 << 10
   private static let samplesPerCommand: Int = 2
+  /// A stream's patch of up to this size stays in one command, so that readers see all of it or nothing.
+  private static let atomicPatchBytes: Int = 4 << 10
 
   private let whole: OperationBatch
   private let layouts: ArraySlice<OperationLayout>
@@ -52,7 +54,14 @@ package struct BatchPart: Sendable {
   package mutating func removeCommand(upTo limit: BulkSize) -> (part: BatchPart, size: BulkSize) {
     let stretch = min(limit.plain, limit.compressed) / Self.samplesPerCommand
     var size = BulkSize()
+    let patchEnds = whole.patchEnds.map { Set($0) }
+    var patchStart = range.lowerBound
     for (offset, layout) in layouts.enumerated() {
+      if patchEnds?.contains(whole.firstOrdinal + UInt64(layouts.startIndex + offset)) == true {
+        patchStart = layout.end
+      } else if patchEnds != nil, layout.end - patchStart < Self.atomicPatchBytes, offset < count - 1 {
+        continue
+      }
       let bytes = range.lowerBound + size.plain..<layout.end
       guard bytes.count >= stretch || offset == count - 1 else { continue }
       size += BulkSize(plain: bytes.count, compressed: compressedBytes(of: bytes))

@@ -3,6 +3,8 @@
 public enum SyncLimits {
   /// Comparisons in one session: other writers may change the target; after the last the caller decides.
   public static let rounds = 3
+  /// Patches of a stream whose results are not sent yet: 10,000 a second over a round trip of 100 ms.
+  package static let sealsInFlight: Int = 1024
 
   // MARK: Requests
 

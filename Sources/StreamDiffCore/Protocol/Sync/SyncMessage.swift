@@ -96,6 +96,8 @@ public struct Hello: Hashable, Sendable {
   public var mark = LogIndex.zero
   /// Receiver: how many Expands it takes before the response to the first of them; 0 counts as 1.
   public var openRequests: UInt32 = 0
+  /// Receiver: how many patches may await their results; 0 if it takes only `SyncLimits.rounds` patches.
+  package var sealsInFlight: UInt32 = 0
   /// Receiver: it understands `Expand.keyFormat`, signature requests and delta groups.
   public var takesDeltas = false
   /// Receiver: it takes groups that hold and repeat pieces, even without `takesDeltas`.
@@ -322,7 +324,7 @@ public struct Ack: Hashable, Sendable {
   }
 }
 
-/// Receiver to sender, once for each last chunk: the content that the seal found at its own index.
+/// Receiver to sender, once for each last chunk: the content behind that patch.
 public struct SealResult: Hashable, Sendable {
   public var index: LogIndex
   public var root: Digest

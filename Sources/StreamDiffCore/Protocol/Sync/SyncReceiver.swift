@@ -32,6 +32,8 @@ public struct SyncReceiver: Sendable {
     package var pushState = PushState.unknown
     /// The sender's hello, if it has arrived before this side's.
     package var opening: Hello?
+    /// The sender has no root, and the caller reports the result of each patch with `sealed(at:)`, without being asked to seal.
+    package var isStream: Bool = false
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, tree: MerkleTree, salt: UInt64) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -53,6 +55,9 @@ public struct SyncReceiver: Sendable {
   private var responder: TreeDiffResponder
   private var hasUnsealedChunks = false
   private var seals = 0
+  /// The rounds in which the sender has asked about the content, and the last of them.
+  private var comparisons: Int = 0
+  private var comparedRound: Int?
   private var conflicts: UInt64
   private var outcome: SyncOutcome?
 
@@ -82,6 +87,7 @@ public struct SyncReceiver: Sendable {
     hello.paths = configuration.paths
     hello.mark = configuration.mark
     hello.openRequests = UInt32(SyncLimits.openRequests)
+    hello.sealsInFlight = configuration.isStream ? UInt32(SyncLimits.sealsInFlight) : 1
     hello.takesDeltas = configuration.takesDeltas
     hello.takesHeldPieces = configuration.takesDeltas || configuration.holdsPieces
     hello.takesSnappy = true
@@ -104,9 +110,12 @@ public struct SyncReceiver: Sendable {
     case (.hello(let hello), .greeting): return try greet(hello)
     case (.expand(let expand), .open):
       guard peer?.root != nil else { throw .violation("a sender without a root compares") }
+      try countComparison()
       return try responder.respond(to: expand)
     case (.chunk(let chunk), .open): return try receive(chunk)
-    case (.signatureRequest, .open) where configuration.takesDeltas && peer?.isCompareOnly == false: return []
+    case (.signatureRequest, .open) where configuration.takesDeltas && peer?.isCompareOnly == false:
+      try countComparison()
+      return []
     case (.report, _): return []
     default: throw .violation("the sender sent \(message.name) out of turn")
     }
@@ -154,6 +163,15 @@ public struct SyncReceiver: Sendable {
     return [.send(.sealResult(result)), .finish(outcome)]
   }
 
+  /// Takes the position behind the next patch of a stream, after `applied` has taken the patch's last operation.
+  package func sealed(at position: SyncPosition) -> SyncMessage {
+    let content = position.content
+    return .sealResult(
+      SealResult(
+        index: position.index, root: content.root, entries: UInt64(content.entries),
+        bytes: UInt64(content.bytes), isEqual: false, salt: 0, conflicts: conflicts))
+  }
+
   /// The sender half-closed.
   /// - Throws: `SyncProtocolError` when it ends too early.
   public mutating func ended() throws(SyncProtocolError) -> SyncOutcome {
@@ -183,7 +201,7 @@ public struct SyncReceiver: Sendable {
     peer = hello
     guard hello.root == configuration.tree.root else {
       phase = .open
-      return expandsRoot ? try responder.respond(to: .ofRoot) : []
+      return expandsRoot ? try receive(.expand(.ofRoot)) : []
     }
     phase = .finished
     let index = max(hello.index, configuration.index)
@@ -194,13 +212,17 @@ public struct SyncReceiver: Sendable {
 
   private mutating func receive(_ chunk: Chunk) throws(SyncProtocolError) -> [SyncAction] {
     guard peer?.isCompareOnly == false else { throw .violation("a compare-only sender sent a chunk") }
-    hasUnsealedChunks = true
-    guard chunk.isLast else { return [] }
-    guard seals < SyncLimits.rounds else {
-      throw SyncProtocolError(.limit, "more than \(SyncLimits.rounds) patches in one session")
-    }
+    hasUnsealedChunks = !(chunk.isLast && configuration.isStream)
+    guard chunk.isLast, !configuration.isStream else { return [] }
     phase = .sealing
     responder.endRound()
     return [.seal]
+  }
+
+  /// Each comparison may read all of the content, whereas a patch costs only what it changes.
+  private mutating func countComparison() throws(SyncProtocolError) {
+    if exchange(&comparedRound, with: seals) != seals { comparisons += 1 }
+    guard comparisons > SyncLimits.rounds else { return }
+    throw SyncProtocolError(.limit, "more than \(SyncLimits.rounds) comparisons in one session")
   }
 }

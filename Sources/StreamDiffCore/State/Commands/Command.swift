@@ -41,6 +41,8 @@ public struct OperationBatch: Hashable, Sendable {
   /// The time of the proposal. Only sessions use it.
   public var time = LogTime.zero
   public var operations: EncodedOperations
+  /// In a batch of a stream of patches, the ordinals behind which the proposer wants the keyspace's position. It is not logged.
+  package var patchEnds: [Ordinal]?
   /// Set in the last batch of a mirror's round, which stores it atomically with the operations.
   package var mirrorPosition: MirrorPosition? {
     get { if case .some(let position) = storedPosition { position } else { nil } }

@@ -49,6 +49,17 @@ import Testing
     #expect(commands(of: try batch(of: values)).map(\.count) == [25, 17, 2, 2, 2, 2])
   }
 
+  @Test("a stream's batch is split between small patches, and within large ones")
+  func stream() throws {
+    var random = SplitMix64(seed: 1)
+    var whole = try batch(of: (0..<210).map { _ in noise(500, &random) })
+    whole.patchEnds = stride(from: 6, to: 210, by: 7).map { whole.firstOrdinal + UInt64($0) }
+    let counts = commands(of: whole).map(\.count)
+    #expect(counts.count > 2 && counts.allSatisfy { $0.isMultiple(of: 7) })
+    whole.patchEnds = []
+    #expect(commands(of: whole).count > 2)
+  }
+
   @Test("a large patch is split, and no part refers to what an earlier one has changed")
   func patches() throws {
     let whole = try batch(of: (0..<40).map { [UInt8](repeating: $0 < 30 ? 0 : 1, count: 1000) })

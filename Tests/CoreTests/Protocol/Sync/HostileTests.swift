@@ -165,18 +165,33 @@ struct HostileTests {
     #expect(requests > 4 * 2000 && requests < 100_000, "\(requests)")
   }
 
-  @Test("a session has at most as many patches as rounds")
+  @Test("a session has any number of patches, but only a few comparisons")
   func repeatedPatches() throws {
     var receiver = try Self.receiver()
-    for patch in 1...SyncLimits.rounds {
+    for patch in 1...10 * SyncLimits.rounds {
+      if patch.isMultiple(of: 10) {
+        for request: UInt64 in 1...2 { _ = try receiver.receive(Self.expand(request)) }
+      }
       #expect(try receiver.receive(Self.chunk(isLast: true)) == [.seal])
       _ = receiver.sealed(tree: Self.tree, index: LogIndex(UInt64(patch)), salt: 1)
     }
     #expect {
-      try receiver.receive(Self.chunk(isLast: true))
+      try receiver.receive(Self.expand(1))
     } throws: {
       ($0 as? SyncProtocolError)?.code == .limit
     }
+  }
+
+  @Test("a stream awaits no seal, and must not end within a patch", arguments: [true, false])
+  func stream(endsPatch: Bool) throws {
+    var configuration = SyncReceiver.Configuration(keyspace: .default, kind: .plain, tree: Self.tree, salt: 7)
+    configuration.isStream = true
+    var receiver = SyncReceiver(configuration)
+    _ = try receiver.receive(Self.hello(.sender) { $0.root = nil })
+    for isLast in [true, true, false, true, true, endsPatch] {
+      #expect(try receiver.receive(Self.chunk(isLast: isLast)).isEmpty)
+    }
+    #expect(((try? receiver.ended()) != nil) == endsPatch)
   }
 
   @Test("what a sender may make a receiver keep is bounded")

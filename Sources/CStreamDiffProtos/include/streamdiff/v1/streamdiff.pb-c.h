@@ -313,6 +313,13 @@ struct  Streamdiff__V1__Hello
    */
   uint64_t credit;
   /*
+   * receiver: how many patches may await their SealResults. 0 from a server of 0.10.0, which
+   */
+  uint32_t seals_in_flight;
+  /*
+   * seals one at a time, and ends the call at the fourth with RESOURCE_EXHAUSTED
+   */
+  /*
    * sender: it had a Hello of the receiver in this session before. Where the
    */
   protobuf_c_boolean resumes;
@@ -502,7 +509,7 @@ struct  Streamdiff__V1__Hello
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0, {0,NULL}, NULL, NULL, 0,NULL, 0,NULL, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0, {0,NULL}, NULL, NULL, 0,NULL, 0,NULL, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*
@@ -568,11 +575,16 @@ struct  Streamdiff__V1__Ack
 
 
 /*
- * Receiver to sender, once for each is_last_chunk: the position that the seal found at its own index.
+ * Receiver to sender, once for each is_last_chunk, in their order: the keyspace behind that patch.
+ * In a stream of patches to a plain keyspace, one log entry may hold several patches. They then have the same `index`, each
+ * with its own root, and readers see only the last of those roots. Such a stream gets only fields 1 to 4, and 7.
  */
 struct  Streamdiff__V1__SealResult
 {
   ProtobufCMessage base;
+  /*
+   * a read or a watch that has reached this log index includes the patch
+   */
   uint64_t index;
   ProtobufCBinaryData root;
   uint64_t entries;
@@ -585,6 +597,9 @@ struct  Streamdiff__V1__SealResult
    * where not: the salt of the next comparison, whose subtree 0 is this root
    */
   uint64_t salt;
+  /*
+   * as in Ack: of the whole session, up to the end of this patch
+   */
   uint64_t conflicts;
   /*
    * this seal has published the draft, which ends the session
