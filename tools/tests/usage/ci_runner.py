@@ -1,7 +1,6 @@
 """What the models of GitHub and GitLab share: a repository, the project's settings, and a fresh runner for each job."""
 
 import re
-import shutil
 import subprocess
 import tarfile
 import tempfile
@@ -45,7 +44,7 @@ class Project:
     """A Git repository, and the settings that the manual asks for."""
 
     def __init__(self, work, host):
-        self.work, self.host, self.caches = work, host, {}
+        self.work, self.host = work, host
         self.repository = work / "repository"
         subprocess.run(["git", "init", "-q", self.repository], check=True)
         (work / "package/bin").mkdir(parents=True)
@@ -99,10 +98,3 @@ class Runner:
     def check_out(self, commit):
         done = self.run(f"git clone -q -n {self.project.repository} . && git checkout -q {commit}")
         assert done.status == "success", done.output
-
-    def restore_cache(self, key, directory):
-        shutil.unpack_archive(self.project.caches[key], directory)
-
-    def save_cache(self, key, directory, kind):
-        if Path(directory).exists():
-            self.project.caches[key] = shutil.make_archive(self.home / "cache", kind, directory)

@@ -120,7 +120,7 @@ class GitHub:
         # A step without `shell` runs without pipefail.
         runner = Runner(self.project, ["bash", "-e"], umask=0o022)
         paths = self._prepare(runner, run)
-        result, cache = Result("success"), None
+        result = Result("success")
         for step in job["steps"]:
             if not self._admits(run, step):
                 continue
@@ -130,20 +130,12 @@ class GitHub:
                         return Result("failed", "repository not found")
                     runner.check_out(run.commit)
                     result = runner.run(BUILD)
-                case "actions/cache":
-                    cache = (run.expand(step["with"]["key"]), step["with"]["path"].replace("~", str(runner.home)))
-                    matching = [key for key in self.project.caches if key.startswith(step["with"]["restore-keys"])]
-                    if matching:
-                        runner.restore_cache(matching[-1], cache[1])
                 case _:
                     variables = {name: run.expand(value) for name, value in step.get("env", {}).items()}
                     variables["PATH"] = ":".join([*paths.read_text().split(), runner.variables["PATH"]])
                     result = runner.run(run.expand(step["run"]), variables)
             if result.status != "success":
                 return result
-        # GitHub saves a cache only after a success, and never overwrites one.
-        if cache and cache[0] not in self.project.caches:
-            runner.save_cache(*cache, "tar")
         return result
 
     @staticmethod

@@ -156,17 +156,9 @@ class GitLab:
             runner.check_out(pipeline.commit)
         for path in artifacts:
             assert runner.run(f"cp -Rp {path} .").status == "success"
-        cache = job.get("cache")
-        key, directory = (
-            (pipeline.expand(cache["key"]), runner.workspace / cache["paths"][0]) if cache else (None, None)
-        )
-        if key in self.project.caches:
-            runner.restore_cache(key, directory)
         result = runner.run("\n".join(job.get("before_script", []) + job["script"]), variables)
         if result.status == "success":
             pipeline.artifacts += [runner.workspace / path for path in job.get("artifacts", {}).get("paths", [])]
-            if cache:
-                runner.save_cache(key, directory, "zip")
         return result
 
     def _settings(self, pipeline):

@@ -16,13 +16,11 @@ from github_model import DEPENDABOT, EXPRESSION, GitHub, PullRequest, triggers, 
 from gitlab_model import GitLab, event, jobs_for
 from initialized_server import InitializedServer
 from local_files import write_tree
-from mishaps import weights
 from streamdiff_tools import ROOT
 
 OWN_WORKFLOWS = sorted((ROOT / ".github/workflows").iterdir())
 # The newest major versions, which run on Node 24.
 ACTIONS = {"actions/checkout@v7", "actions/cache@v6", "actions/upload-artifact@v7", "actions/download-artifact@v8"}
-SIZE = 1_500_000
 
 
 @pytest.fixture
@@ -44,10 +42,6 @@ def machine(project):
 def succeeded(results):
     assert results and all(result.status == "success" for result in results), results
     return results[-1].output
-
-
-def is_patch(output):
-    return float(re.search(r"([\d.]+) kB sent", output)[1]) < SIZE / 10_000
 
 
 def on_main(source="push"):
@@ -77,19 +71,23 @@ def gitlab_jobs(project):
 
 @pytest.mark.quick
 @pytest.mark.parametrize("jobs", [github_jobs, gitlab_jobs])
-def test_a_later_job_sends_a_patch_and_only_the_owner_may_write_the_site(jobs, project):
+def test_the_jobs_publish_and_only_the_owner_may_write_the_site(jobs, project):
     release, preview = jobs(project)
-    commits = (project.commit(weights(1, SIZE, step)) for step in range(6))
+    commits = (project.commit(b"%d" % step) for step in range(3))
     first = release(next(commits))[-1]
     assert first.status == "failed" and "expected 1 machine" in first.output
     with machine(project) as live:
         succeeded(release(next(commits)))
-        for _ in range(2):
-            assert is_patch(succeeded(release(next(commits))))
+        assert (live / "content").read_text() == "1"
         assert [stat.S_IMODE(path.stat().st_mode) & 0o022 for path in (live, live / "content")] == [0, 0]
     assert SUBJECT in project.host.operate("version", "log", "site").stdout
     succeeded(preview(next(commits)))
-    assert is_patch(succeeded(preview(next(commits)))) and project.has_preview(7)
+    assert project.has_preview(7)
+
+
+def test_no_recipe_caches_a_release_where_a_fork_could_read_it():
+    recipes = re.findall(r"```yaml\n(.*?)```", PAGE, re.S)
+    assert recipes and not any("cache" in recipe for recipe in recipes)
 
 
 @pytest.mark.parametrize(
