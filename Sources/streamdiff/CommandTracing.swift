@@ -18,8 +18,8 @@ extension StreamDiff {
     var parsed: any ParsableCommand
     do { parsed = try await asyncParseAsRoot(arguments) } catch {
       try BuiltInFlags.checkVersionRequest(error, in: arguments)
-      guard let message = UsageHint.fullMessage(for: error, in: arguments) else { throw error }
-      Output.note(message)
+      guard exitCode(for: error) == .validationFailure, !message(for: error).isEmpty else { throw error }
+      Output.explain(UsageHint.fullMessage(for: error, in: arguments) ?? fullMessage(for: error) + "\n")
       throw ExitCode.validationFailure
     }
     try BuiltInFlags.checkHelpRequest(parsed, in: arguments)
@@ -45,7 +45,7 @@ extension StreamDiff {
   private static func execute(_ command: any AsyncParsableCommand) async throws {
     var command = command
     do { try await command.run() } catch let mistake as ValidationError {
-      Output.note("Error: \(mistake)\nUsage: \(usageString(for: type(of: command)))\n")
+      Output.explain("Error: \(mistake)\nUsage: \(usageString(for: type(of: command)))\n")
       throw ExitCode.validationFailure
     }
   }

@@ -270,6 +270,7 @@ struct Pull: NamedCommand {
 
   private func options(excluding patterns: [String]) -> PullOptions {
     var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
+    options.flagPatterns = flags.exclusions.exclude
     options.paths = flags.paths
     options.deletions = flags.noDelete || flags.replace ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.deletesOtherFiles = flags.delete

@@ -28,6 +28,7 @@ extension Push {
     async throws
   {
     var options = PushOptions(exclude: patterns)
+    options.flagPatterns = flags.exclusions.exclude
     options.format = flags.input.format
     (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets(of: connection))
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }

@@ -190,7 +190,7 @@ struct Push: NamedCommand {
       throw ValidationError("--no-delete and \(other) contradict each other")
     }
     if let trace = flags.trace, PathIdentity.isWithin(trace, source.rocksDBDirectory ?? source.text) {
-      throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
+      throw ValidationError("--trace \(trace) is inside \(source.text): choose another path")
     }
     _ = try tunables.settings()
     _ = try flags.allowed.dangers(among: Danger.ofPush)
@@ -250,6 +250,7 @@ struct Push: NamedCommand {
 
   func options(excluding patterns: [String], on connection: Connection) throws -> PushOptions {
     var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
+    options.flagPatterns = flags.exclusions.exclude
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.deletesFromPipe = flags.delete
@@ -294,7 +295,8 @@ struct Push: NamedCommand {
       }
       if flags.follow {
         let follower = PushFollower(
-          options: options, series: series, settleTime: flags.settle?.duration ?? .zero, observer: observer)
+          of: source.text, options: options, series: series, settleTime: flags.settle?.duration ?? .zero,
+          observer: observer)
         try await follower.run(round, onChange: report)
       }
       return try await round(options, .single, observer)
@@ -356,7 +358,7 @@ struct Push: NamedCommand {
   private func complain(of unread: [UnreadEntry]) {
     guard !unread.isEmpty else { return }
     Output.complain(
-      "could not read \(unread.count) of SOURCE; the keyspace keeps what it has of them, and all others "
+      "could not read \(unread.count) of \(source.text); the keyspace keeps what it has of them, and all others "
         + "\(flags.dryRun ? "would be" : "were") sent:")
     list(unread, limit: skippedLimit) { "\(printable($0.path)): \($0.error.detail)" }
   }

@@ -109,9 +109,7 @@ struct Verify: NamedCommand {
     let exclusions = try exclusions.sent(selecting: paths)
     do {
       let location = try store.location(path, server)
-      if let problem = await PatternCheck.problem(with: exclusions, in: location) {
-        throw ClientFailure(.refused, problem)
-      }
+      try await PatternCheck.run(exclusions, reviewing: self.exclusions.exclude, in: location)
       let list = { @Sendable (found: [VerifyResult.Difference]) in
         if !server.json {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })

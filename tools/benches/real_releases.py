@@ -52,8 +52,8 @@ class Verdict(NamedTuple):
     is_refused: bool
     stderr: str
     warnings: list[str]
-    # The lines of an ignore file that the refusal offers.
-    exceptions: list[str]
+    # The lines of an ignore file that the refusal offers. The former release begins them with "!".
+    patterns: list[str]
 
 
 @dataclass
@@ -69,8 +69,8 @@ class Publisher:
         environment = os.environ | {"STREAMDIFF_CACHE_DIR": str(cache or self.cache)}
         done = subprocess.run([*command, *flags], capture_output=True, text=True, env=environment, timeout=300)
         require(done.returncode in (0, REFUSED), f"{self.keyspace}: exit {done.returncode}: {done.stderr}")
-        exceptions = [line for line in done.stderr.splitlines() if line.startswith("!")]
-        return Verdict(done.returncode == REFUSED, done.stderr.strip(), WARNING.findall(done.stderr), exceptions)
+        patterns = [line for line in done.stderr.splitlines() if line.startswith(("/", "!"))]
+        return Verdict(done.returncode == REFUSED, done.stderr.strip(), WARNING.findall(done.stderr), patterns)
 
     def dry_run(self, source: Path) -> Verdict:
         with scratch(directory=self.cache.parent) as empty_cache:
@@ -80,7 +80,7 @@ class Publisher:
         """Overrides a refusal afterwards, so that the next release follows this one."""
         verdict = self.publish(source)
         if verdict.is_refused:
-            flags = ["--allow=secrets"] if verdict.exceptions else []
+            flags = ["--allow=secrets"] if verdict.patterns else []
             forced = self.publish(source, "--delete-anyway", *flags)
             require(not forced.is_refused, f"{self.keyspace}: refused despite --delete-anyway: {forced.stderr}")
         return verdict
@@ -140,8 +140,8 @@ class Trial:
         reason = self.series.refusable.get(version)
         if key := self.series.new_keys.get(version):
             reason = f"adds the key {key}"
-            self.counts["refused keys"] += len(verdict.exceptions)
-            if not any(line.endswith(key) for line in verdict.exceptions):
+            self.counts["refused keys"] += len(verdict.patterns)
+            if not any(line.endswith(key) for line in verdict.patterns):
                 self.misses.append(f"{label} gets no line for {key}: {verdict.stderr}")
         self.counts["updates"] += is_update
         self.counts["refused"] += verdict.is_refused

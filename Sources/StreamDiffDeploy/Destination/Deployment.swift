@@ -404,7 +404,7 @@ package final class Deployment: Sendable {
       throw FileError(
         .refused, path: "\(path)/\(name)",
         "belongs to \(UserName.of(status.st_uid)), so \(UserName.own) cannot deploy here: pull as the owner, or hand "
-          + "all of DEST over with `chown -hR`")
+          + "everything over with `\(shellCommandLine(["chown", "-hR", "\(geteuid())", "--", path]))`")
     }
   }
 }

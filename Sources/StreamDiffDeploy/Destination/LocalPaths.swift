@@ -31,8 +31,6 @@ package struct LocalPaths: Sendable {
 
   /// The patterns of everything that a pull must not compare.
   package let patterns: [String]
-  /// Those of `--exclude` and `--disposable`.
-  let givenPatterns: [String]
   let disposablePatterns: [String]
   let shared: [Shared]
   /// Each tree passes these on to the next.
@@ -60,11 +58,10 @@ package struct LocalPaths: Sendable {
       }
       throw FileError(
         .refused,
-        "--shared \(printable(inner.path)) lies in --shared \(printable(outer.path)): omit one, and remove its link from the current tree"
+        "the shared paths \(printable(inner.path)) and \(printable(outer.path)) lie in one another: omit one, and remove its link from the current tree"
       )
     }
     self.shared = shared
-    givenPatterns = try Exclusions(excluded + disposable).texts
     disposablePatterns = disposable
     patterns = excluded + shared.map { Exclusions.pattern(matching: $0.path) }
     let particular = disposable.filter { !["*", "**", "/*", "/**"].contains($0) }

@@ -91,7 +91,7 @@ package struct SharedLinks {
       .refused, path: PathText.display(place), "is missing: mount its volume, or create the directory")
   }
 
-  /// Describes a shared path that has no data, while its likely correction names something that no flag covers.
+  /// Describes a path of `--shared` that has no data, while its likely correction names something that no flag covers.
   static func mistake(in local: LocalPaths, at path: String) -> String? {
     let current = Deployment.currentPath(in: path)
     guard !local.shared.isEmpty, let tree = try? RootedDirectory(opening: TreeLocation(directory: current))
@@ -103,7 +103,7 @@ package struct SharedLinks {
       }
       return !local.contains(status.st_mode & S_IFMT == S_IFDIR ? meant + [UInt8(ascii: "/")] : meant)
     }
-    for entry in local.shared {
+    for entry in local.shared where !entry.isOfVersion {
       let corrections = PatternReview.corrections(ofPath: PathText.string(entry.path), treePaths: spellings)
       guard let correction = corrections.first(where: { $0.paths.contains(where: isUnprotected) }),
         !isMeant(entry, in: tree, at: path)

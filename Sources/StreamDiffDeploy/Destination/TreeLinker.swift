@@ -147,6 +147,11 @@ struct TreeLinker {
   /// The directories of a new tree, parents first.
   var directories: [[UInt8]] { created.map(\.path) }
 
+  /// The source is always one of the deployment's trees.
+  private var sharedDirectory: String {
+    "\(PathText.split(PathText.split(source.name).directory).directory)/\(Deployment.shared)"
+  }
+
   /// Says that an application may no longer be able to write to one of its directories.
   var ownerWarning: String? {
     guard let (path, original) = disowned.last(where: { local.isKept($0.path) }) ?? disowned.last else {
@@ -156,7 +161,7 @@ struct TreeLinker {
     let others = disowned.count > 1 ? ", like \(disowned.count - 1) more directories" : ""
     return
       "\(name) belongs to \(UserName.of(original.st_uid)) and group \(original.st_gid), but in the new tree to \(UserName.own)\(others): "
-      + "if the application writes there, move it to DEST/shared and give --shared for it"
+      + "if the application writes there, move it to \(sharedDirectory) and give --shared for it"
   }
 
   private mutating func linkKeptEntries(of current: String) throws(FileError) {
@@ -292,7 +297,8 @@ struct TreeLinker {
           throw FileError(
             .refused, path: source.display(path),
             "is excluded and belongs to \(owner), so \(UserName.own) may not link it into the next tree: change its owner, or move it "
-              + "to DEST/shared/\(printable(path)) and give --shared \(printable(path)) instead of --exclude")
+              + "to \(sharedDirectory)\(printable(path)) and give --shared \(printable(path)) instead of --exclude"
+          )
         }
         throw FileError(
           .refused, path: source.display(path),

@@ -435,7 +435,7 @@ package struct DeploymentMachine: PullMachine {
   private mutating func commandFailed(_ command: Action, _ reason: String) -> Action {
     let version = target.content.flatMap { $0.version > 0 ? " for \($0.name)" : nil } ?? ""
     if command == .migrate { return stay(at: .migrate, "migrate failed\(version) (\(reason))") }
-    return stay(at: .check, "--check failed\(version) (\(reason))")
+    return stay(at: .check, "\(settings.name(of: .check)) failed\(version) (\(reason))")
   }
 
   private mutating func stay(at stage: MachineReport.Failure.Stage, _ reason: String) -> Action {

@@ -10,7 +10,7 @@ package struct DeploymentSettings: Sendable {
     case channel(machine: String)
   }
 
-  package enum Command: Sendable {
+  package enum Command: String, Sendable {
     case check, migrate, exec
     /// The action `exec` also waits for a health check. The driver's reasons then say which of the two has failed.
     case health
@@ -28,6 +28,8 @@ package struct DeploymentSettings: Sendable {
   package var safeguard: SourceGuard.Policy = .refuse
   package var source: Source = .newest
   package var commands: Set<Command> = []
+  /// The commands that a deploy file would supply, because no flag overrides them.
+  package var fileCommands: Set<Command> = []
   /// Such a machine always has the command `exec`, which may do nothing. So it has a good tree when a version brings a real one.
   package var obeysDeployFile: Bool = false
   /// Whether the version or the machine names anything to run for `exec`.
@@ -55,6 +57,9 @@ package struct DeploymentSettings: Sendable {
 
   /// Whether the driver's reasons say which command has failed. With a deploy file, `hasHealth` may change before a report.
   var namesCommands: Bool { hasHealth || obeysDeployFile }
+
+  /// What messages call a command: its flag, or its setting in a deploy file.
+  func name(of command: Command) -> String { (fileCommands.contains(command) ? "" : "--") + command.rawValue }
 
   /// What messages call the step after a switch.
   package var execSubject: String { namesCommands ? "the service" : "--exec" }

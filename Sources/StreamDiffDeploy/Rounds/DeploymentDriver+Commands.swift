@@ -62,7 +62,11 @@ extension DeploymentDriver {
       defer { relay.closeInput() }
       process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 }, output: relay.input)
     }
-    defer { for id in process.survivors { observer.warn("warning: cannot end process \(id) of --\(stage)") } }
+    defer {
+      for id in process.survivors {
+        observer.warn("warning: cannot end process \(id) of the \(stage) command")
+      }
+    }
     let ended: Void? = try await withDeadline(.now + limit) {
       try await process.wait(endsSessionOnFailure: stage != .exec)
     }
@@ -76,7 +80,8 @@ extension DeploymentDriver {
     let end = ContinuousClock.now + settings.startTimeout
     if let reason = try await failure(of: stage, content, on: tree)?.reason {
       throw ClientFailure(
-        .failed, stage == .exec && settings.namesCommands ? "--exec failed (\(reason))" : reason)
+        .failed,
+        stage == .exec && settings.namesCommands ? "\(settings.name(of: .exec)) failed (\(reason))" : reason)
     }
     while stage == .exec {
       let began = now

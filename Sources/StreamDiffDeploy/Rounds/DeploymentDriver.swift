@@ -51,6 +51,10 @@ final class DeploymentDriver: RoundDriver {
       settings.commands.insert(.exec)
     }
     if flags.health != nil { settings.commands.insert(.health) }
+    if deploying.obeysDeployFile {
+      settings.fileCommands = Set([.check, .health]).subtracting(settings.commands)
+      if flags.exec == nil { settings.fileCommands.insert(.exec) }
+    }
     if let timeout = flags.execTimeout { settings.startTimeout = timeout }
     if deploying.rollsBackOnFailure, settings.hasExec {
       settings.recovery = deploying.fallsBack && settings.follows ? .goodTreeOrVersion : .goodTree

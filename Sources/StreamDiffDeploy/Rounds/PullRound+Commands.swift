@@ -12,7 +12,8 @@ extension PullRound {
     let tree = DeployedTree(
       path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
     let end = try await run(
-      stage, of: seal.offer.content, named: stage == .check ? "--check" : "migrate", on: tree)
+      stage, of: seal.offer.content, named: stage == .check ? machine.settings.name(of: .check) : "migrate",
+      on: tree)
     // A machine that is being stopped must not report a failure, which would fail the release.
     if case .commandFailed = end, machine.settings.follows, machine.settings.isUnattended {
       try await Task.sleep(for: Self.shutdownNotice)

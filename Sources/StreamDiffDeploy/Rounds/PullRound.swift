@@ -76,7 +76,7 @@ struct PullRound: Sendable {
       return .unfit(unfit.reason)
     } catch is Overdue {
       driver.observer.warn(
-        "\(machine.target.content?.name ?? "") is not ready, and waits until --exec has brought the service up"
+        "\(machine.target.content?.name ?? "") is not ready, and waits until the service is up"
       )
       return .overdue
     } catch  where !(error is DeploymentSite.Changed) {
@@ -424,11 +424,12 @@ struct PullRound: Sendable {
     }
     guard let name, let tree = currentTree else { return .commandInterrupted("the current tree is unknown") }
     if !hasSwitched, let failure = machine.retries.postponed?.message {
-      driver.observer.warn("\(failure); running --exec for the live tree again")
+      driver.observer.warn("\(failure); running \(machine.settings.name(of: .exec)) for the live tree again")
     }
     let round = self
     async let survey: Void = round.surveyDatabases()
-    let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
+    let commands: [DeploymentSettings.Command] = machine.settings.hasHealth ? [.exec, .health] : [.exec]
+    let flags = commands.map(machine.settings.name(of:)).joined(separator: " or ")
     let end = try await run(.exec, of: machine.live.content, named: flags, on: tree)
     if case .done = end, !machine.live.isOnTrial {
       try await FileThreads.run { try deployment.noteActivation(of: name) }

@@ -105,7 +105,7 @@ struct Rollback {
       let seal = try await pull(offer, repairing: nil)
       let excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment)
       guard case .done = try await check(seal) else {
-        throw ClientFailure(.failed, "--check has not passed \(good.name)")
+        throw ClientFailure(.failed, "the check has not passed \(good.name)")
       }
       let event = try await trees.handingOverDatabases(in: deployment) {
         try await trees.switchToNext(seal, excludedFiles: excludedFiles, in: deployment)
@@ -176,7 +176,8 @@ struct Rollback {
 
   private var merit: String {
     driver.machine.settings.hasExec
-      ? "for which --exec has succeeded" : "which ran before the dropped candidate"
+      ? "for which \(driver.machine.settings.name(of: .exec)) has succeeded"
+      : "which ran before the dropped candidate"
   }
 
   private func warn(_ message: String) { driver.observer.warn(message) }

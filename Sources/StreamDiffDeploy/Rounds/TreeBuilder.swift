@@ -359,7 +359,7 @@ struct TreeBuilder {
     throw ClientFailure(
       .refused,
       "\(current) has \(printable(other)), which --path would leave at its old version: select or --exclude it, "
-        + "or choose another DEST")
+        + "or choose another directory")
   }
 
   private func buildNext(in deployment: Deployment) async throws -> PullResult {

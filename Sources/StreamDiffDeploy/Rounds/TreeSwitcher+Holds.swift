@@ -116,7 +116,7 @@ extension TreeSwitcher {
   func checkPatterns() async throws {
     guard !isReturn else { return }
     try await PatternCheck.run(
-      Exclusions(local.patterns + local.disposablePatterns), reviewing: local.givenPatterns, in: .path(path),
+      Exclusions(local.patterns + local.disposablePatterns), reviewing: flagPatterns, in: .path(path),
       isDeployment: true)
     guard let problem = await FileThreads.run({ SharedLinks.mistake(in: local, at: path) }) else { return }
     throw ClientFailure(.refused, "nothing was changed, because \(problem)")

@@ -15,6 +15,8 @@ struct TreeSwitcher: Sendable {
 
   let path: String
   let local: LocalPaths
+  /// Those of `--exclude` and `--disposable`.
+  let flagPatterns: [String]
   let keptTrees: Int
   /// Set for a rollback, which what the failed version has left in its tree must not hold back.
   var goesBack: Bool = false
@@ -56,6 +58,7 @@ struct TreeSwitcher: Sendable {
     } catch {
       throw ClientFailure(.refused, "\(error)")
     }
+    flagPatterns = (options.flagPatterns ?? options.exclude) + deploying.disposable
     allowsSetID = options.format == .archive
     hasCheck = deploying.check != nil || [deploying.flags, file].contains { ($0.check ?? $0.migrate) != nil }
     obeysDeployFile = deploying.obeysDeployFile

@@ -105,7 +105,7 @@ package struct DeployFile: Equatable, Sendable {
       if condition { throw Fault("\(printable(bytes)): give \(advice)") }
     }
     try refuse(String(validating: bytes, as: UTF8.self) == nil, "the path in UTF-8")
-    try refuse(text.hasPrefix("/"), "a path relative to DEST/current, without a leading /")
+    try refuse(text.hasPrefix("/"), "a path within the version, without a leading /")
     let isPattern = text.contains(where: "*?".contains) || Braces.alternatives(of: text, limit: 2) != []
     try refuse(isPattern, "each path in full, not a pattern")
     return try PathSelection.normalized(bytes)

@@ -12,6 +12,8 @@ package final class FollowLoop {
   package var policy: FollowPolicy
   /// Makes the message for the end of a failure that has lasted so many seconds.
   package var recovery: (Int) -> String = { _ in "the transfer works again" }
+  /// What messages call the source of a push.
+  var source: String = "the source"
   private let warn: (String) -> Void
   private let start = ContinuousClock.now
   private var random = SystemRandomNumberGenerator()
@@ -85,7 +87,7 @@ package final class FollowLoop {
       warn(failure.detail)
     case (.retryUntilTimeout, .destinationLocked): complain("\(waiting) that pull")
     case (.retryUntilTimeout, .deletionGuard):
-      complain("\(waiting) SOURCE to be filled, and then quiet for \(TimeSpan(FollowPolicy.quietTime))")
+      complain("\(waiting) \(source) to be filled, and then quiet for \(TimeSpan(FollowPolicy.quietTime))")
     case (.retryUntilTimeout, _): complain("\(waiting) the storage to allow access")
     case (.wait, .refusal), (.wait, .deletionGuard), (.wait, .massDeletion):
       complain("\(failure.detail); waiting")

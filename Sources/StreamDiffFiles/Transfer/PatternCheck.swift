@@ -8,28 +8,10 @@ package enum PatternCheck {
   ///   - isDeployment: whether `location` is the DEST of a deployment, whose tree is `current`.
   /// - Throws: `.refused` for a pattern that protects nothing by mistake.
   package static func run(
-    _ exclusions: Exclusions, reviewing patterns: [String]? = nil, in location: TransferLocation,
+    _ exclusions: Exclusions, reviewing patterns: [String]?, in location: TransferLocation,
     isDeployment: Bool = false
-  )
-    async throws(ClientFailure)
-  {
-    guard
-      let problem = await problem(
-        with: exclusions, reviewing: patterns, in: location, isDeployment: isDeployment)
-    else {
-      return
-    }
-    throw ClientFailure(.refused, "nothing was changed, because \(problem)")
-  }
-
-  /// Describes the first mistake, with its remedy.
-  package static func problem(
-    with exclusions: Exclusions, reviewing patterns: [String]? = nil, in location: TransferLocation,
-    isDeployment: Bool = false
-  )
-    async -> String?
-  {
-    guard case .path(let path) = location, !exclusions.texts.isEmpty else { return nil }
+  ) async throws(ClientFailure) {
+    guard case .path(let path) = location, !exclusions.texts.isEmpty else { return }
     let tree = isDeployment ? "\(path)/current" : path
     let mistake = await FileThreads.run {
       var review = PatternReview(
@@ -37,11 +19,12 @@ package enum PatternCheck {
       walk(tree, for: &review)
       return review.mistake
     }
-    guard let mistake else { return nil }
-    return
-      "the pattern '\(printable(mistake.pattern.utf8))' does not match "
-      + "\(printable(mistake.path)) in \(PathText.display(tree)): \(mistake.reason). Write "
-      + "'\(printable(mistake.correction.utf8))', or remove the pattern"
+    guard let mistake else { return }
+    throw ClientFailure(
+      .refused,
+      "nothing was changed, because the pattern '\(printable(mistake.pattern.utf8))' does not match "
+        + "\(printable(mistake.path)) in \(PathText.display(tree)): \(mistake.reason). Write "
+        + "'\(printable(mistake.correction.utf8))', or remove the pattern")
   }
 
   /// Skips what it cannot list, because the transfer neither sends nor deletes that.
@@ -60,7 +43,7 @@ package enum PatternCheck {
     }
   }
 
-  /// The ways in which a pattern may begin with the directory itself: as a shell completes it, or as in the `.gitignore` above it.
+  /// The ways in which a pattern may begin with the directory itself: as a shell completes it.
   package static func spellings(of path: String) -> [String] {
     var paths = [path, PathText.resolved(path)]
     if !path.hasPrefix("/") {

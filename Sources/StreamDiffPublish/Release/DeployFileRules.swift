@@ -31,7 +31,7 @@ extension DeployFile {
     if !ended.isEmpty {
       warnings.append(
         "warning: unlike \(version), this version does not share \(printable(ended.joined(separator: ", ").utf8)): "
-          + "the application starts without that data, which stays in DEST/shared")
+          + "the application starts without that data, which stays in each machine's directory `shared`")
     }
     if exec == nil, former.exec != nil {
       warnings.append(

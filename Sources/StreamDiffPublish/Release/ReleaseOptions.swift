@@ -74,6 +74,8 @@ public struct ReleaseSource: Sendable {
   public var path: String
   /// Glob patterns of paths that the version leaves out.
   public var exclude: [String]
+  /// The patterns among `exclude` that come from files, with one list for each file.
+  package var lists: [[String]] = []
   /// See `PushOptions.copiesLinks`.
   public var copiesLinks: Bool = false
   /// Includes times, owners, extended attributes, hard links and special files.
@@ -126,7 +128,9 @@ public struct ReleaseSource: Sendable {
       options.format = .file
     } else {
       let ignored = try PatternFile.ignored(in: path, notify: notify) ?? []
-      options.keptBack = IgnoreExceptions.remembered(of: ignored + exclude)
+      let flags = exclude.filter { !lists.joined().contains($0) }
+      options.flagPatterns = flags
+      options.keptBack = PatternRecord(ignored: ignored, lists: lists, flags: flags).entries
       // The machines must get their instructions, even after a pattern such as `.*`.
       let exceptions = Self.instructionFiles.filter { PathText.exists("\(path)/\($0)") }.map {
         "\(Exclusions.exceptionMark)/\($0)"

@@ -26,7 +26,7 @@ final class ReleasePush: Sendable {
     task = Task {
       defer { records.abandon() }
       var pushing = try source.pushOptions(options, notify: observer.warn)
-      // A scan that searches also notices private keys.
+      // A scan that searches also notices the keys and tokens of others.
       pushing.cache.secrets = channels.secretSearch() ?? SecretSearch(for: [])
       return try await channels.pushClient.push(
         source.location, to: channels.keyspace, options: pushing, for: .release(release),

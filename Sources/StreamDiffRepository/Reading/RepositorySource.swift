@@ -322,7 +322,7 @@ package final class RepositorySource: VersionSource {
       }
     }
     if !state.withLock({ exchange(&$0.isTagMissing, with: absence != nil) }), let absence {
-      following.warn("\(absence); waiting for it, and DEST stays as it is")
+      following.warn("\(absence); waiting for it, and changing nothing")
     }
     if let choice {
       state.withLock { state in

@@ -321,7 +321,8 @@ package final class RepositoryPush: PushClient {
   ) throws(ClientFailure) {
     if case .sealed = outcome, !isExact(source, options) { return }
     guard content.position.root != source.tree.root else { return }
-    throw ClientFailure(.verification, "what was written still differs from SOURCE, so nothing was published")
+    throw ClientFailure(
+      .verification, "what was written still differs from its source, so nothing was published")
   }
 }
 

@@ -51,7 +51,7 @@ public final class DeletionGuard: Sendable {
     /// Adds to a refusal why files count that the source seems to have.
     package func explaining(_ refusal: SyncLocalError) -> SyncLocalError {
       let links = firstHollowed.map {
-        "links that leave SOURCE, such as \(printable($0)), would replace \(hollowed.count) of the files: "
+        "links that leave the directory, such as \(printable($0)), would replace \(hollowed.count) of the files: "
           + "--copy-links pushes what they point to"
       }
       var explained = SyncLocalError(

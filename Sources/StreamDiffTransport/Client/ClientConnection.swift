@@ -160,7 +160,7 @@ final class ClientConnection: HTTP2Connection {
       let reason = "the server speaks \(other), not HTTP/2 in clear text"
       let remedy =
         other == "TLS"
-        ? "pass a certificate with --tls-cert, --tls-key and --tls-ca, or a token with --token-file or --login"
+        ? TLSFiles.remedy
         : "nginx: listen … http2; HAProxy: bind … proto h2"
       refusal = GRPCStatus(.unimplemented, "\(reason) (\(remedy))")
       return closeNow(reason)

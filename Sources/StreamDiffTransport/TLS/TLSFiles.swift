@@ -2,6 +2,10 @@ import StreamDiffCore
 
 /// The PEM files with which a client or a server uses TLS. They are read again whenever they change.
 public struct TLSFiles: Hashable, Sendable {
+  /// What to tell a client without TLS whose server requires it.
+  package static let remedy: String =
+    "pass a certificate with --tls-cert, --tls-key and --tls-ca, or a token with --token-file or --login"
+
   public enum Mode: String, Sendable {
     /// Every connection uses TLS.
     case required

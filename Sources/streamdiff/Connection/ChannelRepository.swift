@@ -115,7 +115,7 @@ struct ChannelRepository: Sendable {
     guard let source, case .directory(let path) = address.location else { return }
     if (PathIdentity.canonical(path) + "/").hasPrefix(PathIdentity.canonical(source.path) + "/") {
       throw ValidationError(
-        "the repository \(address) is inside SOURCE, and would be published: choose another --repo")
+        "the repository \(address) is inside \(source.path), and would be published: choose another --repo")
     }
   }
 

@@ -35,6 +35,10 @@ extension Connection {
   /// Makes a message fit the command line. Servers and the library do not know how a command has named its keyspace and
   /// its group, so their advice lacks both.
   func worded(_ text: String) -> String {
+    var text = text
+    if !isEncrypted, TokenInput.hasLogin {
+      text.replace(TLSFiles.remedy, with: "pass --login to use your saved token")
+    }
     guard let keyspace else { return text }
     let parts = keyspace.worded(text).split(separator: "`", omittingEmptySubsequences: false)
     let completed = parts.enumerated().map { position, part in
@@ -67,7 +71,10 @@ extension Connection {
 
   /// Without NAME, `health` does not look for a saved token.
   private func commandLine(for way: WayOut) -> ([String]) -> String {
-    { hint(verb: $0 + (way.command == .checkGroup && usesLogin ? ["--login"] : [])) }
+    { words in
+      let named = source.map { words.replacing(["publish", "SOURCE"], with: ["publish", $0]) } ?? words
+      return hint(verb: named + (way.command == .checkGroup && usesLogin ? ["--login"] : []))
+    }
   }
 
   private var usesLogin: Bool { profile == nil && token?.isFile == true }

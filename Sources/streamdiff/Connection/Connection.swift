@@ -25,6 +25,8 @@ struct Connection: Sendable {
   private(set) var repository: ChannelRepository?
   /// The command's keyspace, for its messages; `nil` if it takes none.
   var keyspace: KeyspaceOptions?
+  /// The path that the command publishes, for its messages.
+  var source: String?
   /// Whether the command only describes the one server that its user names, which may then belong to a superseded group.
   var inspectsServer: Bool = false
 

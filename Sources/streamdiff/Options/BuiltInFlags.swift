@@ -64,7 +64,7 @@ enum BuiltInFlags {
   }
 
   private static func refuse(_ message: String, in command: any ParsableCommand.Type) -> ExitCode {
-    Output.note("Error: \(message)\nUsage: \(StreamDiff.usageString(for: command))\n")
+    Output.explain("Error: \(message)\nUsage: \(StreamDiff.usageString(for: command))\n")
     return .validationFailure
   }
 }

@@ -19,24 +19,30 @@ struct ExcludeOptions: ParsableArguments {
 
   var inputs: [PullInput] { excludeFrom.compactMap { PullInput("--exclude-from", $0) } }
 
-  /// Reads the files. Call it only once, because a file may be a pipe.
-  func patterns() throws(ValidationError) -> [String] {
+  /// The patterns of each file. Call it only once, because a file may be a pipe.
+  func lists() throws(ValidationError) -> [[String]] {
+    try excludeFrom.map { path throws(ValidationError) in
+      let name = "--exclude-from \(printable(PathText.bytes(path)))"
+      guard path != "-" else { throw ValidationError("\(name): write /dev/stdin for standard input") }
+      let found: [String]
+      do throws(ClientFailure) { found = try PatternFile.patterns(at: path, named: name) } catch {
+        throw ValidationError(error.detail)
+      }
+      if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
+      return found
+    }
+  }
+
+  /// The patterns of the flags and the files.
+  /// - Parameter read: the result of `lists`, if the caller has it.
+  func patterns(with read: [[String]]? = nil) throws(ValidationError) -> [String] {
     for pattern in exclude {
       let negation: String? = pattern.hasPrefix("!") ? Self.negationAdvice : nil
       guard let fault = negation ?? ExcludeFile.misleadingCharacter(in: pattern) else { continue }
       throw ValidationError("--exclude '\(printable(pattern.utf8.prefix(80)))': \(fault)")
     }
-    var patterns: [String] = []
-    for path in excludeFrom {
-      let name = "--exclude-from \(printable(PathText.bytes(path)))"
-      guard path != "-" else { throw ValidationError("\(name): write /dev/stdin for standard input") }
-      let found: [String]
-      do { found = try PatternFile.patterns(at: path, named: name) } catch {
-        throw ValidationError(error.detail)
-      }
-      if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
-      patterns += found
-    }
+    let files = if let read { read } else { try lists() }
+    var patterns = Array(files.joined())
     // As in git, no exception in a file overrides the command line.
     patterns = patterns.contains(where: Exclusions.isException) ? patterns + exclude : exclude + patterns
     do { _ = try Exclusions(patterns) } catch { throw ValidationError("--exclude: \(error)") }

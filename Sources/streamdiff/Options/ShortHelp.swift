@@ -1,4 +1,5 @@
 import ArgumentParser
+import StreamDiffCore
 
 /// A command with so many options that `--help` describes only the common ones, and `--help-hidden` all.
 ///
@@ -29,21 +30,10 @@ extension ShortHelpCommand {
       "--help-hidden adds details, exit codes, the controller's settings\(others.isEmpty ? "." : " and")"
     let footer =
       namesOtherOptions
-      ? wrapped(more.split(separator: " ").map(String.init) + others)
+      ? TableLayout.wrap(([more] + others).joined(separator: " "), to: HelpEntry.columns).joined(
+        separator: "\n")
       : "--help-hidden adds details, exit codes and rarely needed options."
     return (introduction.prefix(3).map(String.init) + [described, footer]).joined(separator: "\n\n")
-  }
-
-  private static func wrapped(_ words: [String]) -> String {
-    var lines: [String] = []
-    for word in words {
-      if let last = lines.last, last.count + 1 + word.count <= HelpEntry.columns {
-        lines[lines.count - 1] += " " + word
-      } else {
-        lines.append(word)
-      }
-    }
-    return lines.joined(separator: "\n")
   }
 }
 

@@ -21,9 +21,7 @@ enum UsageHint {
 
   /// - Returns: the whole text to print, or `nil` if there is no hint for `error`.
   static func fullMessage(for error: any Error, in arguments: [String]) -> String? {
-    guard StreamDiff.exitCode(for: error) == .validationFailure,
-      let improved = improve(StreamDiff.message(for: error), in: arguments)
-    else { return nil }
+    guard let improved = improve(StreamDiff.message(for: error), in: arguments) else { return nil }
     let usage = StreamDiff.fullMessage(for: error).split(separator: "\n").drop { !$0.hasPrefix("Usage:") }
     return (["Error: \(improved)"] + usage.map(String.init)).joined(separator: "\n") + "\n"
   }

@@ -32,7 +32,8 @@ extension Push {
     if case .directory(let path)? = try? RepositoryAddress(url).location { paths.append(("--repo", path)) }
     for case (let flag, let path?) in paths where PathIdentity.isWithin(path, source.text) {
       throw ValidationError(
-        "\(flag) \(PathText.display(path)) is inside SOURCE, so the push would publish it: move it elsewhere")
+        "\(flag) \(PathText.display(path)) is inside \(source.text), so the push would publish it: move it elsewhere"
+      )
     }
   }
 

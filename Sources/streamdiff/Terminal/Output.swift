@@ -15,12 +15,21 @@ enum Output {
   static func complain(_ text: String) {
     let text = PathText.display(text)
     guard complainsInJSON.load(ordering: .relaxed) else {
-      return ProgressBar.makingRoom { note("streamdiff: \(text)\n") }
+      return ProgressBar.makingRoom { explain("streamdiff: \(text)\n") }
     }
     JSONLogHandler(label: "streamdiff").write(text, level: "error")
   }
 
-  /// Warns that setuid and setgid bits are not transferred.
+  /// Writes a message, and fits it to a terminal that reports its width. Scripts and logs get it on one line.
+  static func explain(_ text: String, on descriptor: Int32 = STDERR_FILENO) {
+    let fitted = Screen.reportedSize(of: descriptor).map { MessageLayout.wrapped(text, to: $0.columns) }
+    write(Array((fitted ?? text).utf8), to: descriptor)
+  }
+
+  /// Writes a message to standard output.
+  static func say(_ text: String) { explain(text + "\n", on: STDOUT_FILENO) }
+
+  /// Writes to standard error, and adds no line break.
   static func note(_ text: String) { write(Array(text.utf8), to: STDERR_FILENO) }
 
   static var isTerminal: Bool { isatty(STDERR_FILENO) == 1 }

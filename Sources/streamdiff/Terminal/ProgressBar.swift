@@ -87,17 +87,14 @@ enum ProgressBar {
     state.withLock { state in
       guard state.phases.last == phase else { return }
       if isTerminal {
-        Output.note(eraseLine + ProgressLine(estimate).forTerminal(columns: columns() - 1))
+        Output.note(
+          eraseLine
+            + ProgressLine(estimate).forTerminal(columns: max(10, Screen.size(of: STDERR_FILENO).columns - 1))
+        )
         state.isDrawn = true
       } else if state.schedule.takeLine(now: now) {
         Output.note("streamdiff: \(ProgressLine(estimate).forLog)\n")
       }
     }
-  }
-
-  private static func columns() -> Int {
-    var size = winsize()
-    guard ioctl(STDERR_FILENO, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 10 else { return 80 }
-    return Int(size.ws_col)
   }
 }

@@ -44,9 +44,13 @@ enum Screen {
 
   /// The size of a terminal; 80 by 24 if it reports none.
   static func size(of descriptor: Int32) -> (columns: Int, rows: Int) {
+    reportedSize(of: descriptor) ?? (80, 24)
+  }
+
+  static func reportedSize(of descriptor: Int32) -> (columns: Int, rows: Int)? {
     var size = winsize()
     guard ioctl(descriptor, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 0, size.ws_row > 1 else {
-      return (80, 24)
+      return nil
     }
     return (Int(size.ws_col), Int(size.ws_row))
   }

@@ -34,7 +34,7 @@ struct ChannelWait {
     if !connection.json {
       // No machine can deploy keys, so the lack of machines needs no advice.
       let count = holdsKeys && outcome?.gate.status.machines.isEmpty == true ? nil : count
-      Output.print([headline, count, closing].compactMap(\.self).joined(separator: ". "))
+      Output.say([headline, count, closing].compactMap(\.self).joined(separator: ". "))
     }
     if case .failure(let failure) = result, !Task.isCancelled {
       Output.complain(
@@ -45,7 +45,7 @@ struct ChannelWait {
 
   private func printHalt() {
     let lines = HaltOutput(step.stage, status: outcome?.gate.status).lines(in: target.keyspace)
-    for line in lines { if connection.json { Output.complain(line) } else { Output.print(line) } }
+    for line in lines { if connection.json { Output.complain(line) } else { Output.say(line) } }
     guard let outcome else { return }
     let notable = outcome.gate.status.machines.filter { machine in
       machine.held.report.isOfFollower

@@ -124,7 +124,7 @@ struct Deploy: AsyncParsableCommand {
 
   func validate() throws {
     guard case .path? = LocationArgument(argument: dest).local, !dest.isEmpty else {
-      throw ValidationError("DEST is a directory; `streamdiff pull` writes to streams and databases")
+      throw ValidationError("give a directory; `streamdiff pull` writes to streams and databases")
     }
     try source.validate(for: selection)
     if let singleRun, service { throw ValidationError("\(singleRun) and --service contradict each other") }
@@ -139,7 +139,7 @@ struct Deploy: AsyncParsableCommand {
         "--trace is for a deploy in the foreground; `serve --trace DIR` traces the downloads of a service")
     }
     if let trace, PathIdentity.isWithin(trace, dest) {
-      throw ValidationError("--trace \(trace) is inside DEST, \(dest): choose another path")
+      throw ValidationError("--trace \(trace) is inside \(dest): choose another path")
     }
     if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, singleRun == nil { throw ValidationError("--accept-loss needs --once") }
@@ -221,6 +221,7 @@ struct Deploy: AsyncParsableCommand {
     deployment.keepsHolds = keepsHolds
     deployment.fallsBack = true
     var options = PullOptions(exclude: patterns, isDryRun: dryRun)
+    options.flagPatterns = exclusions.exclude
     options.paths = paths
     options.format = archive ? .archive : .automatic
     options.cache.readsEverything = checksum

@@ -173,7 +173,8 @@ struct FollowerInstaller {
     guard await user.canRun(["test", "-d", destination]) else {
       throw ClientFailure(
         .refused,
-        "the user \(user.name) cannot reach \(destination): choose a DEST such as /srv/\(target.keyspace)")
+        "the user \(user.name) cannot reach \(destination): choose a directory such as /srv/\(target.keyspace)"
+      )
     }
     if owner?.id != user.id {
       // Files that an application has written to DEST/shared keep their owner.

@@ -19,7 +19,7 @@ struct InstalledService {
     }
     service = DeploymentService(destination: PathIdentity.canonical(dest))
     guard printable(PathText.bytes(service.destination)) == service.destination else {
-      throw ClientFailure(.refused, "\(flag) needs a DEST whose path is printable UTF-8")
+      throw ClientFailure(.refused, "\(flag) needs a directory whose path is printable UTF-8")
     }
     unitPath = "\(SystemTools.unitDirectory)/\(service.unit)"
     unitBytes = try CredentialFile.readIfPresent(unitPath)

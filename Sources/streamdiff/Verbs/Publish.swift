@@ -25,7 +25,7 @@ struct Publish: ReleaseCommand {
       A SOURCE that holds a token, this command's key or the key of its CA is refused with exit code 5, and so is one that \
       would delete more than half of the files. So are these dangers, unless --allow names them:
         secrets         a new .env, private key or similar file
-        kept-back       a new file that the channel's version excluded
+        kept-back       a file whose ignore file or --exclude is gone
         ignored         a new file that an ignore file elsewhere names
         withdrawn       content that was rolled back from the channel
         empty           all files have become empty
@@ -86,11 +86,11 @@ struct Publish: ReleaseCommand {
 
   func validate() throws {
     guard case .path? = LocationArgument(argument: source).local else {
-      throw ValidationError("SOURCE is a directory or a file; `streamdiff push` reads streams and databases")
+      throw ValidationError("give a directory or a file; `streamdiff push` reads streams and databases")
     }
     if keepBase, noKeepBase { throw ValidationError("choose either --keep-base or --no-keep-base") }
     if let trace, PathIdentity.isWithin(trace, source) {
-      throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
+      throw ValidationError("--trace \(trace) is inside \(source): choose another path")
     }
     _ = try tunables.settings()
     _ = try allowed.dangers(among: Danger.ofRelease)
@@ -104,7 +104,9 @@ struct Publish: ReleaseCommand {
   }
 
   func run() async throws {
-    var files = ReleaseSource(source, exclude: try exclusions.patterns())
+    let lists = try exclusions.lists()
+    var files = ReleaseSource(source, exclude: try exclusions.patterns(with: lists))
+    files.lists = lists
     files.copiesLinks = copyLinks
     // The release refuses an invalid file.
     var options = try waiting.options(

@@ -55,7 +55,8 @@ extension ReleaseCommand {
     _ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions,
     tunables: TunableOptions? = nil
   ) async throws {
-    let connection = try await Connection.forVerb(server, or: repository.settings)
+    var connection = try await Connection.forVerb(server, or: repository.settings)
+    connection.source = source.map { $0.path.hasPrefix("-") ? "./" + $0.path : $0.path }
     try connection.repository?.check(goal, on: target.keyspace, of: source, options)
     if connection.repository != nil { try tunables?.checkForRepository(hasTrace: source?.trace != nil) }
     tunables?.warnWithoutEffect()
@@ -65,7 +66,7 @@ extension ReleaseCommand {
     source?.secrets = connection.secrets + (connection.repository?.inputs ?? [])
     do {
       // The task prints, so that an interrupted command still says what it has changed.
-      try await SignalHandler.ending { [source, target] in
+      try await SignalHandler.ending { [source, target, connection] in
         if let repository = connection.repository {
           return try await repository.release(source, options, output: output)
         }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffFiles
 
 extension EntryPoints {
   static let excludeFile = EntryPoint(
@@ -34,20 +35,24 @@ extension EntryPoints {
   static let secretFile = EntryPoint(
     "secret-file", shape: .lines,
     dictionary: [
-      "_authToken", "=", "\"auth\":", "${", "-----BEGIN ", "PRIVATE KEY-----", "\"service_account\"",
+      "_authToken", "=", "\"auth\":", "${", "-----BEGIN ", " PRIVATE KEY-----", " BLOCK", "sdtoken1", "...",
     ].map { Array($0.utf8) },
     seeds: {
-      ["//a/:_authToken=abc\n", "-----BEGIN PRIVATE KEY-----\n", "{\"auth\": \"\"}"].map { Array($0.utf8) }
+      let digits = Base64.encode([UInt8](100..<148))
+      return [
+        "//a/:_authToken=abc\n", "-----BEGIN PRIVATE KEY-----\n\(digits)\n", "{\"auth\": \"\"}",
+        "sdtoken1\(digits)",
+      ].map { Array($0.utf8) }
     }
   ) { input, seen in
-    let paths = [".npmrc", ".docker/config.json", "a.pem", "notes"]
+    let paths = [".npmrc", ".docker/config.json", "a.pem", "a.env", "notes"]
     let verdicts = paths.map { SecretFile.holdsSecret(input, at: Array($0.utf8)) }
-    seen.note("\(verdicts)")
-    guard SecretFile.isKey(input) else { return }
+    let hasToken = input.withUnsafeBytes(SecretContent.holdsToken)
+    seen.note("\(verdicts) \(hasToken)")
+    let moved = Array("text\n".utf8) + input
+    try require(moved.withUnsafeBytes(SecretContent.holdsToken) == hasToken, "the place of a token matters")
+    guard input.withUnsafeBytes(SecretContent.holdsKey) else { return }
     try require(!verdicts.contains(false), "a name hides a key")
-    try require(
-      input.count > SecretFile.maximumBytes || SecretFile.mayBeKey(input.span.bytes),
-      "a scan would skip the key")
   }
 
   /// Takes the paths of `--path` as parts, and a path of the keyspace as the last one.

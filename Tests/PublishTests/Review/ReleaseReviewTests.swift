@@ -60,9 +60,9 @@ import StreamDiffPublish
     let found = Self.findings { ($0.secrets, $0.keptBack.paths) = ([Self.path], [Self.path]) }
     let facts = SourceFacts(source: "site/")
     let text = ReleaseFinding.refusal(of: found, in: facts, room: 1)
-    #expect(text.split(separator: "\n").filter { $0.hasPrefix("!") } == ["!/file"])
+    #expect(text.split(separator: "\n").filter { $0.hasPrefix("/") } == ["/file"])
     #expect(text.contains("site/.streamdiffignore") && text.hasSuffix("--allow secrets,kept-back"))
-    #expect(!ReleaseFinding.refusal(of: found, in: facts, room: 0).contains("!/file"))
+    #expect(!ReleaseFinding.refusal(of: found, in: facts, room: 0).contains("\n/file"))
   }
 
   @Test(

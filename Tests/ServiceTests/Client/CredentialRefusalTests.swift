@@ -13,7 +13,8 @@ import Testing
     case plain, atomic, archive, rememberedArchive, dryRun, base, early, linkedSource
   }
 
-  private static let key = TreeFixture.Node.file(Array("-----BEGIN PRIVATE KEY-----\n".utf8), mode: 0o600)
+  private static let key = TreeFixture.Node.file(
+    Array("-----BEGIN PRIVATE KEY-----\n\(Base64.encode([UInt8](100..<148)))\n".utf8), mode: 0o600)
   private static let both = ["certs/ca.key", "certs/me"]
 
   private let scratch: ScratchDirectory
@@ -123,7 +124,7 @@ import Testing
       options.exclude = Self.both
       let warnings = AsyncCondition<[String]>([])
       let follower = PushFollower(
-        options: options, settleTime: .zero, observer: WarningLog(warnings: warnings))
+        of: source, options: options, settleTime: .zero, observer: WarningLog(warnings: warnings))
       let rounds = AsyncCondition(0)
       let task = Task { [source] in
         try await follower.run { options, purpose, observer in
@@ -159,7 +160,7 @@ import Testing
       let failure = await expectFailure(ClientFailure.self) { [site, options] in
         try await channel.publish(site, options: options)
       }
-      #expect(failure?.kind == .refused && failure?.detail.contains("\n!/example.key\n") == true)
+      #expect(failure?.kind == .refused && failure?.detail.contains("\n/example.key\n") == true)
       options.allowed.insert(.secrets)
       let result = try await channel.publish(site, options: options)
       #expect(result.version == 1)

@@ -221,7 +221,7 @@ def test_a_flag_that_covers_nothing_by_mistake_is_refused(once, flag, correction
 
 
 def test_a_shared_path_is_relative_and_may_begin_like_the_destination(once):
-    assert "relative to DEST/current" in pull(once, 1, "--shared=/uploads", code=5)
+    assert "a path within the version" in pull(once, 1, "--shared=/uploads", code=5)
     assert "remove the quotes" in pull(once, None, "--disposable='cache'", code=64)
     for number in (2, 3):
         pull(once, release(number) | {"dest/main.py": b"", "uploads/form.html": b""}, "--shared=dest/uploads")

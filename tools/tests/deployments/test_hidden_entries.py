@@ -26,7 +26,7 @@ def test_directories_arrive_and_a_change_of_a_hidden_file_fails_the_release(flee
     fleet.deploy("web", "stable", "--shared=storage")
     storage = tmp_path / "web/current/storage"
     assert os.listdir(storage / "framework/views") == []
-    assert "--shared hides files of the version on web: storage/terms.txt" in command("status", "site").stdout
+    assert "a shared path hides files of the version on web: storage/terms.txt" in command("status", "site").stdout
 
     write_tree(storage, {"terms.txt": b"the application's"})
     write_tree(fleet.site, {"storage/cache/.keep": b""})

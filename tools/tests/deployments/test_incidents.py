@@ -39,7 +39,9 @@ def test_a_return_halts_after_a_migration_and_a_fix_starts(fleet, tmp_path):
         "rollback site:stable --to v2 --batch 1",
     ]
     status = command("status", "site").stdout
-    assert offered(said) == offered(command("rollback", "site", code=5).stderr) == offered(status) == ways
+    assert offered(command("rollback", "site", code=5).stderr) == offered(status) == ways
+    ways[0] = ways[0].replace("SOURCE", str(fleet.site))
+    assert offered(said) == ways
     assert "1 machine still runs the dropped v2" in status
     assert re.search(r"^v2 .* dropped from stable ", command("version", "log", "site").stdout, re.M)
     repeated = fleet.publish("two", "--batch=1", "--timeout=1s", code=5).stderr
@@ -104,7 +106,7 @@ def test_the_leader_halts_a_fix_that_dies_in_its_bake(fleet, tmp_path):
     code, said = output(fix)
     assert code == 1 and "The move has halted" in said and "site v3 failed on" in said and "no bake" not in said, said
     assert "two" in map(fleet.live, "abc")
-    assert offered(said)[0] == "publish SOURCE site:stable --batch 1 --bake 1h"
+    assert offered(said)[0] == f"publish {fleet.site} site:stable --batch 1 --bake 1h"
 
 
 def test_the_first_way_out_of_a_halted_rollback_restarts_nothing(fleet, tmp_path):

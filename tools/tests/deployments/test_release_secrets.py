@@ -1,5 +1,9 @@
 """`publish` ships no secret, and nothing that the channel's version kept back, with a server and with `--repo`."""
 
+import base64
+import json
+import subprocess
+
 import pytest
 
 import reviewed_project
@@ -8,13 +12,15 @@ from local_files import wait_until_cacheable, write_tree
 from reviewed_project import PAGES, noise
 from streamdiff_tools import status
 
-KEY = b"-----BEGIN PRIVATE KEY-----\nbm90IGEga2V5\n-----END PRIVATE KEY-----\n"
+KEY = b"-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n" % base64.b64encode(bytes(range(100, 148)))
 SECRETS = {
     ".aws/credentials": b"[default]\n",
     ".env.production": b"KEY=1",
     ".npmrc": b"//registry.example.com/:_authToken=1\n",
     "docs/notes #1 [old].txt": KEY + b"1",
-    "tls/exported": b"Bag Attributes\n" + KEY.replace(b"bm90", b"bm90" * 16),
+    "shop/config/credentials/production.key": b"0f",
+    "shop/prod.env": b"\xef\xbb\xbfKEY=1\r\n",
+    "shop/settings.json": json.dumps({"notes": "text " * 2000, "key": KEY.decode()}).encode(),
     "tls/server.pem": b"Bag Attributes\n" + KEY,
 }
 HARMLESS = {
@@ -22,15 +28,16 @@ HARMLESS = {
     "app/.npmrc": b"//registry.example.com/:_authToken=${NPM_TOKEN}\n",
     "tls/ca.pem": b"-----BEGIN CERTIFICATE-----\n",
     "talk.key": b"slides",
-    "parser.py": b'HEADER = """\n' + KEY + b'"""\n',
+    "parser.py": b'HEAD = "-----BEGIN PRIVATE KEY-----"\nFOOT = "-----END PRIVATE KEY-----"\n',
+    ".env.encrypted": b"eyJpdiI6==",
 }
 
 shared, served, project = reviewed_project.shared, reviewed_project.served, reviewed_project.project
 
 
-def paste(project):
-    """Adds the lines of a refusal to the ignore file, publishes, and returns them."""
-    lines = [line for line in project.publish(code=5).stderr.splitlines() if line.startswith("!")]
+def paste(project, mark=""):
+    """Adds the lines of a refusal to the ignore file, each behind `mark`, publishes, and returns them."""
+    lines = [mark + line for line in project.publish(code=5).stderr.splitlines() if line.startswith("/")]
     with open(project.source / ".streamdiffignore", "a") as file:
         print(*lines, sep="\n", file=file)
     project.publish()
@@ -46,10 +53,30 @@ def test_one_refusal_has_a_line_for_each_secret(project):
     for flags in (["--dry-run"], ["--delete-anyway", "--allow=kept-back"]):
         assert project.findings(*flags) == {"new_secret": sorted(SECRETS)[:3]}
     assert project.live() == PAGES | HARMLESS
-    assert len(paste(project)) == len(SECRETS)
+    assert len(paste(project, "!")) == len(SECRETS)
     assert project.live().items() >= SECRETS.items()
     write_tree(project.source, {"app/.env.production": b"KEY=2"})
     assert project.findings() == {"new_secret": ["app/.env.production"]}
+
+
+def test_the_pasted_lines_leave_out_secrets_and_what_was_kept_back(served):
+    served.release(PAGES | PRIVATE, "--exclude=*.db", "--exclude=keys/")
+    write_tree(served.source, SECRETS)
+    assert len(paste(served)) == len(SECRETS) + 2
+    assert {path for path, data in served.live().items() if data is not None} == {*PAGES, ".streamdiffignore"}
+
+
+def test_real_keys_are_refused_and_a_trust_store_is_not(served):
+    def openssl(words):
+        subprocess.run(["openssl", *words.split()], cwd=served.source, check=True, capture_output=True)
+
+    served.build(PAGES)
+    openssl("req -x509 -newkey rsa:2048 -nodes -subj /CN=a -keyout rsa -out certificate")
+    openssl("genpkey -algorithm ed25519 -out ed25519")
+    openssl("rsa -in rsa -traditional -aes128 -passout pass:secret -out locked")
+    openssl("pkcs12 -export -in certificate -inkey rsa -passout pass:secret -out bundle")
+    openssl("pkcs12 -export -in certificate -nokeys -certpbe NONE -passout pass:secret -out truststore.p12")
+    assert paste(served) == ["/bundle", "/ed25519", "/locked", "/rsa"]
 
 
 def test_a_secret_that_the_channel_ships_may_change_and_move(project):
@@ -112,8 +139,24 @@ def test_what_a_version_kept_back_stays_back(project, rules):
     project.build(PAGES | PRIVATE | ({path.name: b""} if rules == "emptied" else {}))
     assert project.findings("--delete-anyway", "--allow=secrets") == project.findings(channel="new") == KEPT_BACK
     assert project.findings("--exclude=*.db", "--exclude=/keys", "--dry-run") == {}
-    assert paste(project) == ["!/keys/", "!/shop.db"]
+    assert paste(project, "!") == ["!/keys/", "!/shop.db"]
     assert project.live().items() >= PRIVATE.items()
+
+
+@pytest.mark.parametrize("place", ["ignore file", "list", "flag"])
+def test_a_narrower_pattern_is_a_decision(project, place):
+    def publish(*patterns):
+        path = project.source / ".streamdiffignore" if place == "ignore file" else project.work / "list"
+        path.write_text("\n".join(patterns))
+        flags = {"list": ["--exclude-from", path], "flag": [f"--exclude={pattern}" for pattern in patterns]}
+        project.publish(*flags.get(place, []))
+
+    project.build(PAGES | PRIVATE)
+    publish("*.db", "keys/")
+    publish("*.db", "/keys/mail")
+    assert project.live().keys() & PRIVATE.keys() == {"keys/api"}
+    (project.source / ".streamdiffignore").unlink(missing_ok=True)
+    assert project.findings() == {"kept_back": ["keys/mail", "shop.db"]}
 
 
 def test_a_version_without_a_record_is_judged_by_its_ignore_file(served):
@@ -140,10 +183,10 @@ def test_rules_in_the_wrong_place_keep_their_files_back(served, monkeypatch):
         assert served.accept() == "ignored"
 
 
-@pytest.mark.parametrize("rule", [b"source/private.csv", b"/source/private.csv"])
-def test_an_ignore_rule_that_begins_with_the_source_ships_nothing(served, rule):
-    served.build(PAGES | {".streamdiffignore": rule, "private.csv": b"customers"})
-    assert "Write '/private.csv'" in served.publish(code=5).stderr
+def test_the_patterns_of_a_template_mean_what_they_say(served):
+    files = PAGES | {"app.py": b"1", "storage/index": b"2", ".streamdiffignore": b"*.py,cover\nsource/storage/\n"}
+    served.release(files | {"app.py,cover": b"3"})
+    assert {path: data for path, data in served.live().items() if data is not None} == files
 
 
 def test_an_ignore_file_that_cannot_be_used_stops_the_release(served):

@@ -396,7 +396,7 @@ def traced_source(work):
         (entries, entries), (entries, work / "link/entries.ndjson"), (work / "kept", work / "link/deep/new"),
     ):  # fmt: skip
         said = run("push", source, "--trace", trace, codes=(64,)).stderr
-        require("is inside SOURCE" in said, f"push {source} --trace {trace}: {said}")
+        require(f"is inside {source}" in said, f"push {source} --trace {trace}: {said}")
     require(entries.read_text() == '{"key":"a","value":"b"}\n', "a refused push changed its source")
     require(not any((work / "kept/deep").iterdir()), "a refused push left a trace")
 

@@ -335,7 +335,7 @@ def test_round_trips_and_wrong_guesses(server, tmp_path):
 
     before = read_tree(known)
     run("put", "key", "value", "--keyspace", "plain", server=server)
-    assert "DEST must be a file" in run("pull", known, "--keyspace", "plain", server=server, codes=(5,)).stderr
+    assert f"{known} must be a file" in run("pull", known, "--keyspace", "plain", server=server, codes=(5,)).stderr
     missing = run("pull", known, "--keyspace", "missing", "--delete-anyway", server=server, codes=(1,))
     assert "there is no keyspace missing" in missing.stderr and read_tree(known) == before
     os.utime(source / "d1/1", (1000, 1000))

@@ -320,7 +320,7 @@ def test_keep_base_is_refused_where_it_cannot_work(model, tmp_path, monkeypatch)
     assert "leave out --keep-base" in refusal(source, "--repair")
     for directory in ("", source / "cache"):
         monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(directory))
-        assert "off or inside SOURCE" in refusal(source)
+        assert f"off or inside {source}" in refusal(source)
     model.push(source)
     assert not (source / "cache").exists()
     assert source in Path(model.push(source, "--keep-base", "--exclude", "/cache/")["kept_base"]["path"]).parents

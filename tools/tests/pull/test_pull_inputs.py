@@ -60,7 +60,7 @@ def test_a_repository_and_its_keys_stay(source, dest, tmp_path, monkeypatch):
     run("push", source, *repo, "--sign-key", sign, "--encrypt-key", data)
     reading = [*repo, "--trust", dest / "trust", "--encrypt-key", data]
     warnings = pull_keeping(dest, *reading)
-    assert warnings.count("keeps ") == 3 and "keeps backups/ in DEST" in warnings
+    assert warnings.count("keeps ") == 3 and f"keeps backups/ in {dest}" in warnings
     run("pull", tmp_path / "copy", *reading, "--delete-anyway")
     assert read_tree(tmp_path / "copy") == FILES
 
@@ -72,7 +72,7 @@ def test_a_repository_is_never_overwritten(source, dest):
     for flags in ([], ["--no-delete"], ["--delete-anyway"]):
         assert "--exclude '/backups'" in refusal(dest, "--repo", repo, *flags)
     for inside in (repo, repo / "objects"):
-        assert "choose another DEST" in refusal(inside, "--repo", repo, "--delete-anyway")
+        assert "choose another path" in refusal(inside, "--repo", repo, "--delete-anyway")
     pull_keeping(dest, "--repo", repo, "--exclude", "/backups")
 
 

@@ -253,7 +253,7 @@ def test_mass_deletions_stop_the_push(tmp_path, server, source):
         with stopped(push):
             for folder in "abc":
                 shutil.rmtree(source / folder)
-        await_message(push, "waiting up to 1m for SOURCE")
+        await_message(push, f"waiting up to 1m for {source}")
     assert own_status(server)["root"] == push.lines()[0]["root"]
     with following(tmp_path, server, "push", write_tree(source, FILES), "--stop-on-mass-deletion") as push:
         for folder in "ab":

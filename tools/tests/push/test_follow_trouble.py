@@ -56,7 +56,7 @@ def test_a_push_waits_until_an_emptied_source_is_filled_and_quiet(tmp_path, serv
     source = write_tree(tmp_path / "source", build("one"))
     with following(tmp_path, server, "push", source, "--atomic") as push:
         (source / "pages").rename(tmp_path / "old")
-        await_message(push, "waiting up to 1m for SOURCE")
+        await_message(push, f"waiting up to 1m for {source}")
         assert own_status(server)["root"] == push.lines()[0]["root"]
         # A push that merely paused for 5 s after the refusal would now come too early.
         time.sleep(1)

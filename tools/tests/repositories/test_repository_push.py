@@ -142,4 +142,4 @@ def test_flags_for_a_server_are_refused(flags, tmp_path):
 def test_a_repository_or_a_private_key_inside_the_source_is_refused(repo, site):
     run("repo", "keygen", site / "sign.key")
     for flags in (["--repo", site / "repo"], ["--repo", repo, "--sign-key", site / "sign.key"]):
-        assert "inside SOURCE" in run("push", site, *flags, codes=(64,)).stderr
+        assert f"inside {site}" in run("push", site, *flags, codes=(64,)).stderr

@@ -62,7 +62,7 @@ def test_a_refused_or_dry_first_publish_creates_nothing(fleet, releases):
         assert "send no reports" in fleet.publish("one", flag, code=64).stderr
     assert "--sign-key" in run("publish", fleet.build, "app", "--repo", releases, codes=(64,)).stderr
     assert "--trust" in run("deploy", "app", fleet.work / "web", "--repo", releases, codes=(64,)).stderr
-    assert "inside SOURCE" in fleet.verb("publish", fleet.work, "app", code=64).stderr
+    assert f"inside {fleet.work}" in fleet.verb("publish", fleet.work, "app", code=64).stderr
     assert "--server" in fleet.publish("one", "--server=127.0.0.1:1", code=64).stderr
     fleet.publish("one", to="..", code=64)
     fleet.verb("publish", fleet.work / "typo", "app", code=1)

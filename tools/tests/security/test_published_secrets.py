@@ -2,6 +2,7 @@
 
 import json
 import random
+import shlex
 import subprocess
 import textwrap
 import time
@@ -57,6 +58,23 @@ def test_no_cache_hides_a_token(host, source, tmp_path):
         assert ("--exclude '/bundle.js'" in said) == (arguments[0] == source)
     assert "site" not in host.operate("ls", "--keyspaces").stdout
     command("publish", source, "site", "--exclude", "/bundle.js", STREAMDIFF_TOKEN=token)
+
+
+def test_a_token_of_others_is_found_in_any_small_file(host, source):
+    token = host.invite("other")["token"]
+    (source / "notes.md").write_text("text\n" * 2000 + json.dumps({"token": token}).replace("/", "\\/"))
+    said = host.operate("publish", source, "notes", "--allow=secrets", code=5).stderr
+    assert "notes.md contains a StreamDiff token" in said
+    host.operate("publish", source, "notes", *shlex.split(said[said.index("--exclude") :]))
+    assert not is_stored(host, token[-200:-150].encode())
+
+
+def test_a_status_that_meets_tls_suggests_the_saved_login(host, tmp_path):
+    status, home = ("status", "--server", host.address), {"XDG_CONFIG_HOME": tmp_path}
+    assert "--tls-cert" in command(*status, code=5, **home).stderr
+    command("login", stdin=host.operator, **home)
+    assert "(pass --login to use your saved token)" in command(*status, code=5, **home).stderr
+    command(*status, "--login", **home)
 
 
 def test_a_base_is_not_taken_for_searched(host, source, tmp_path):

@@ -28,12 +28,12 @@ def correction(*command, server):
     return re.search(r"Write '(.*)'", run(*command, server=server, codes=(5,)).stderr)[1]
 
 
-@pytest.mark.parametrize("pattern", ["www/uploads", "{directory}/www/uploads/", "cache, uploads"])
+@pytest.mark.parametrize("pattern", ["www/uploads", "{directory}/www/uploads/", "cache, uploads", "- uploads/"])
 def test_a_pull_keeps_what_the_pattern_was_meant_for(tmp_path, server, pattern):
     run("push", "site", server=server)
     www = write_tree(tmp_path / "www", PAGES | UPLOAD)
     before = read_tree(www)
-    meant = correction("pull", "www", "--exclude", pattern.format(directory=tmp_path), server=server)
+    meant = correction("pull", "www", f"--exclude={pattern.format(directory=tmp_path)}", server=server)
     run("pull", "www", "--delete", "--exclude", meant, server=server)
     assert read_tree(www) == before
 
@@ -48,6 +48,18 @@ def test_a_deployment_keeps_its_tree(tmp_path, server, site, pattern):
     run("push", "site", server=server)
     assert correction(*deploy, server=server) == "/uploads"
     assert not (tmp_path / "www/current/new.html").exists()
+
+
+def test_no_command_guesses_at_a_file_of_patterns(tmp_path, server):
+    (tmp_path / "list").write_text("*.html,cover\n")
+    listed = "--exclude-from=list"
+    deploy = ("deploy", os.environ["STREAMDIFF_KEYSPACE"], "web", "--once", "--or-newest")
+    for content in (b"1", b"2"):
+        write_tree(tmp_path / "site", {"page-0.html": content})
+        for command in (("push", "site", "--atomic"), ("pull", "www"), ("verify", "www"), deploy):
+            run(*command, listed, server=server)
+    assert read_tree(tmp_path / "www") == read_tree(tmp_path / "web/current") == read_tree(tmp_path / "site")
+    assert correction("push", "site", listed, "--exclude=site/page-0.html", server=server) == "/page-0.html"
 
 
 def test_a_follower_checks_again_when_the_files_appear(tmp_path, server):

@@ -89,6 +89,20 @@ def test_a_pipe_gets_each_row_on_one_line(fleet):
     assert re.search(f"^v1 .* {MESSAGE}$", piped, re.M)
 
 
+def test_a_message_wraps_between_words_only_on_a_terminal(fleet):
+    write_tree(fleet / "secrets", {"page": b"1", "the settings of our old shop in the east/.env": b"A=1"})
+    for words in (["--dry-run"], ["--via=stable"]):
+        command = (BINARY, "publish", "secrets", "wrapped", *words)
+        piped = on_terminal(*command, columns=40)[1]
+        shown = on_terminal(*command, columns=40, streams=("stderr",))[0]
+        assert shown.split() == piped.split() and shown != piped and "SOURCE" not in shown
+        for line in shown.splitlines():
+            if line.startswith("/"):
+                assert line in piped.splitlines()
+            else:
+                assert len(line) <= 40 or "streamdiff publish" in line
+
+
 def test_colour_depends_on_the_stream_and_the_environment(fleet):
     status = (BINARY, "rollout", "status")
     assert RED_FAILED in on_terminal(*status)[0]

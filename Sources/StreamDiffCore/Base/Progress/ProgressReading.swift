@@ -9,7 +9,7 @@ package struct ProgressReading: Equatable, Sendable {
     case waitingForPush = "waiting for another push"
     case reading
     case readingBase = "reading the base"
-    case readingDestination = "reading DEST"
+    case readingDestination = "reading the destination"
     case comparing
     case sending
     case sendingPatch = "sending a patch"

@@ -116,7 +116,7 @@ package struct TableLayout {
   }
 
   /// Breaks at a space, or else after a comma, or else within a word.
-  private static func wrap(_ text: String, to width: Int) -> [String] {
+  package static func wrap(_ text: String, to width: Int) -> [String] {
     var lines: [String] = []
     var rest = text[...]
     while !rest.isEmpty {

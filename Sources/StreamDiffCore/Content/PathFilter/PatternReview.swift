@@ -3,7 +3,8 @@
 /// A pattern is a mistake if a correction matches a path that the exclusions leave unprotected, unless the tree shows that the
 /// pattern is meant as it is written.
 ///
-/// A mistake ends a transfer with exit code 5. `verify` only warns, and a machine still takes a rollback.
+/// The corrections are guesses, so they apply only to flags. A file of patterns often comes from a template, in which
+/// `*.py,cover` means what it says. A mistake ends a command with exit code 5, but a machine still takes a rollback.
 package struct PatternReview: Sendable {
   package struct Mistake: Hashable, Sendable {
     package let pattern: String
@@ -43,11 +44,12 @@ package struct PatternReview: Sendable {
   private var suspects: [Suspect] = []
 
   /// - Parameters:
-  ///   - patterns: those of the exclusions that the user has written; `nil` for all.
+  ///   - patterns: those of the exclusions that come from flags; `nil` for all.
   ///   - treePaths: the ways to write the path of the tree itself, each with a final "/".
   package init(_ exclusions: Exclusions, reviewing patterns: [String]? = nil, treePaths: [String]) {
     self.exclusions = exclusions
-    for pattern in patterns ?? exclusions.texts where !Exclusions.isException(pattern) {
+    let reviewed = patterns.flatMap { try? Exclusions($0) } ?? exclusions
+    for pattern in reviewed.texts where !Exclusions.isException(pattern) {
       suspects += Self.suspects(for: pattern, treePaths: treePaths)
     }
   }
@@ -58,6 +60,10 @@ package struct PatternReview: Sendable {
       let correction = "/" + pattern.dropFirst(path.count)
       found.append(
         Suspect(pattern, correction: correction, because: "patterns are relative to that directory"))
+    }
+    if pattern.hasPrefix("- ") {
+      found.append(
+        Suspect(pattern, correction: String(pattern.dropFirst(2)), because: "the dash is part of the name"))
     }
     let parts = pattern.split(separator: ",", omittingEmptySubsequences: false)
     let trimmed = parts.map { ConfigurationText.trimmed($0) }.joined(separator: ",")

@@ -31,7 +31,7 @@ package struct AccessToken: Hashable, Sendable {
   package static let maximumTextBytes = 64 << 10
 
   private static let marker = "sdtoken"
-  private static let prefix = marker + "1"
+  package static let prefix = marker + "1"
   private static let maximumFieldBytes = 16 << 10
   /// The parser tries so many occurrences of the marker, which bounds its work.
   private static let maximumCandidates = 16
@@ -129,7 +129,7 @@ package struct AccessToken: Hashable, Sendable {
     }
   }
 
-  private static func isDigit(_ byte: UInt8) -> Bool {
+  package static func isDigit(_ byte: UInt8) -> Bool {
     byte.isAlphanumeric || byte == UInt8(ascii: "+") || byte == UInt8(ascii: "/")
   }
 }

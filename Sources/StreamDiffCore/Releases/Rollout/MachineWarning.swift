@@ -59,7 +59,7 @@ package struct MachineWarning: Hashable, Sendable {
         + "Give --shared PATH instead of --exclude"
     case .hiddenFiles:
       return
-        "--shared hides files of the version on \(machines): \(list). They never arrive there: share only the "
+        "a shared path hides files of the version on \(machines): \(list). They never arrive there: share only the "
         + "paths that the application writes, or leave these files out of the release"
     case .editedTree:
       return "a rollback could not repair edited files on \(machines): \(list). "

@@ -45,7 +45,7 @@ extension PullRules {
         isArchive || !restoresPrivileged, "\(keyspace) was not pushed with --archive: pull it without")
     case .file:
       try require(kind == .directory, "\(keyspace) holds entries, not a file: omit --file")
-      try require(options.paths.isEmpty, "--path keeps the path in DEST: omit --file, or use `get PATH`")
+      try require(options.paths.isEmpty, "--path keeps the whole path: omit --file, or use `get PATH`")
       try require(exclusions.isEmpty, "--exclude has no meaning with --file")
       singleFile = try await client.onlyFile(in: keyspace)
     case .values:

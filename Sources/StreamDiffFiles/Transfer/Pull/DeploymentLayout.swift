@@ -15,7 +15,7 @@ package enum DeploymentLayout {
   static func checkOrdinaryPull(to dest: TransferLocation, _ options: PullOptions) throws(ClientFailure) {
     guard case .path(let path) = dest else { return }
     if !options.isDryRun { try checkOutsideTrees(path) }
-    let remedy = "use `deploy`, or choose another DEST"
+    let remedy = "use `deploy`, or choose another directory"
     if hasSharedData(at: path) {
       throw ClientFailure(.refused, "\(path) holds the shared data of a deployment: \(remedy)")
     }

@@ -102,7 +102,8 @@ final class InputKeeper: Sendable {
     for (input, entry) in found {
       let subject = "\(input.name) \(PathText.display(input.path))"
       if entry.isEmpty, input.isRepository || kind == .plain {
-        throw ClientFailure(.refused, "DEST is \(subject), which the pull would destroy: choose another DEST")
+        throw ClientFailure(
+          .refused, "\(destination) is \(subject), which the pull would destroy: choose another path")
       }
       guard kind == .directory, options.deletions != .none || input.isRepository,
         let path = options.layout == nil ? entry : options.layout?.replacedPath(of: entry), !path.isEmpty,
@@ -133,15 +134,16 @@ final class InputKeeper: Sendable {
         if next?.key.starts(with: path) != true { present = [] }
       }
       guard present.isEmpty else {
-        throw refusal("DEST, where the keyspace has other content at \(printable(name))")
+        throw refusal("\(destination), where the keyspace has other content at \(printable(name))")
       }
       run.options.exclude.append(pattern)
       guard try options.exclusions().contains(path) else {
-        throw refusal("DEST, under a name that is not UTF-8")
+        throw refusal("\(destination), under a name that is not UTF-8")
       }
       if reported.withLock({ $0.insert(path).inserted }) {
         observer.warn(
-          "keeps \(printable(path)) in DEST although the keyspace lacks it, because it belongs to \(subject)")
+          "keeps \(printable(path)) in \(destination) although the keyspace lacks it, because it belongs to \(subject)"
+        )
       }
     }
     return run

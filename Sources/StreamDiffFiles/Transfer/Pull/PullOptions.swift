@@ -17,6 +17,8 @@ public struct PullOptions: Sendable {
   public var stateDirectory: String? = UserDirectory.state.path().map { $0 + "/pulls" }
   /// Glob patterns of paths that are neither fetched nor deleted.
   public var exclude: [String]
+  /// See `PushOptions.flagPatterns`.
+  package var flagPatterns: [String]?
   /// Limits the pull to these files and directories of the keyspace, which keep their paths in the destination. Empty for all.
   public var paths: [String] = []
   /// Lists what would change, and changes nothing.

@@ -199,7 +199,7 @@ package struct PullTransfer {
       let wanted = kind == .directory ? "a directory" : "a file of NDJSON"
       throw ClientFailure(
         .refused,
-        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest.name) is not"
+        "\(keyspace) is a \(kind) keyspace: \(dest.name) must be \(wanted)"
           + (kind == .directory ? "; --file pulls a keyspace of one file" : ""))
     }
     return answer

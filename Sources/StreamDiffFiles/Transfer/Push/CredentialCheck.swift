@@ -1,8 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// Refuses the files of a source that are the command's credentials, or private keys beside one of its CA files. A release
-/// also refuses any other token.
+/// Refuses the files of a source that are the command's credentials, or private keys beside one of its CA files.
 ///
 /// Like `LinkResolver`, it knows them by their inodes, so no linked directory or hard link hides one. Each call looks them up
 /// anew, because keys are issued and renewed while a push follows its source. All functions block.
@@ -14,13 +13,16 @@ struct CredentialCheck: Sendable {
     let authority: String
   }
 
+  /// In a directory with more entries, only files with the names of keys are read, so that a CA file in a directory of data
+  /// does not defeat the scan cache.
+  private static let maximumNeighbors: Int = 1000
+
   let inputs: [PullInput]
   let client: any PushClient
   let isRelease: Bool
 
   /// - Parameter tree: `nil` for a file of NDJSON.
   func check(_ found: [FoundEntry], in tree: TreeLocation?) throws(ClientFailure) {
-    let isDirectory = tree != nil && tree?.file == nil
     guard found.contains(where: { $0.kind == .file }) else { return }
     var own: [FileStamp.Identity: String] = [:]
     var neighbors: [FileStamp.Identity: [Neighbor]] = [:]
@@ -41,35 +43,30 @@ struct CredentialCheck: Sendable {
     var exposed: [ExposedCredential] = []
     var mayBeCopies: [FoundEntry] = []
     for entry in found where entry.kind == .file {
-      if isRelease, let tree, holdsToken(entry, in: tree) {
-        exposed.append(ExposedCredential(path: entry.path, kind: .token))
-      } else if let name = own[entry.stamp.identity] {
+      if let name = own[entry.stamp.identity] {
         exposed.append(ExposedCredential(path: entry.path, kind: .own(name)))
       } else if let key = neighbors[entry.stamp.identity]?.first(where: Self.holdsKey) {
         let authority = printable(PathText.bytes(key.authority))
         exposed.append(ExposedCredential(path: entry.path, kind: .besideAuthority(authority)))
-      } else if !isRelease, ownSizes.contains(entry.bytes) || Self.hasNameOfSecret(entry) {
+      } else if !isRelease,
+        ownSizes.contains(entry.bytes) || SecretFile.sign(of: entry.path, size: entry.bytes) != nil
+      {
         mayBeCopies.append(entry)
       }
     }
     if let tree { exposed += copies(among: mayBeCopies, in: tree) }
     guard !exposed.isEmpty else { return }
-    throw ClientFailure(
-      .refused, ExposedCredential.refusal(of: exposed, canBeExcluded: isDirectory, isRelease: isRelease))
+    let directory = tree?.file == nil ? tree?.path : nil
+    throw ClientFailure(.refused, ExposedCredential.refusal(of: exposed, in: directory, isRelease: isRelease))
   }
 
   /// The scan of a release searches all files. A push searches only these, so that a new token leaves its scan cache valid.
   private func copies(among entries: [FoundEntry], in tree: TreeLocation) -> [ExposedCredential] {
     guard !entries.isEmpty, let search = client.secretSearch() else { return [] }
     return entries.compactMap { entry in
-      let content = Self.content(of: entry, in: tree)
+      let content = Self.content(of: "\(tree.path)/\(PathText.string(tree.file?.localName ?? entry.path))")
       return search.find(in: content.span.bytes).map { ExposedCredential(path: entry.path, kind: $0) }
     }
-  }
-
-  private static func hasNameOfSecret(_ entry: FoundEntry) -> Bool {
-    PrivateKeyFile.mayHoldToken(at: entry.path, size: entry.bytes)
-      || SecretFile.sign(of: entry.path, size: entry.bytes) != nil
   }
 
   /// Checks a source that is a file of NDJSON.
@@ -97,9 +94,9 @@ struct CredentialCheck: Sendable {
       let names = try? tree.names(in: [])
     else { return [] }
     var neighbors: [(FileStamp.Identity, Neighbor)] = []
-    for name in PrivateKeyFile.candidates(among: names) {
+    for name in names where names.count <= maximumNeighbors || SecretFile.isKeyName(name[...]) {
       let path = "\(directory)/\(PathText.string(name))"
-      guard let stamp = stamp(ofFile: path), stamp.size <= UInt64(PrivateKeyFile.maximumBytes) else {
+      guard let stamp = stamp(ofFile: path), stamp.size <= UInt64(SecretContent.maximumBytes) else {
         continue
       }
       neighbors.append((stamp.identity, Neighbor(path: path, name: name, authority: authority)))
@@ -108,23 +105,15 @@ struct CredentialCheck: Sendable {
   }
 
   private static func holdsKey(_ neighbor: Neighbor) -> Bool {
-    PrivateKeyFile.holdsKey(content(of: neighbor.path), named: neighbor.name)
-  }
-
-  private func holdsToken(_ entry: FoundEntry, in tree: TreeLocation) -> Bool {
-    let size = entry.stamp.size
-    let isCandidate =
-      PrivateKeyFile.mayHoldToken(at: entry.path, size: size) || PrivateKeyFile.hasSizeOfToken(size)
-    return isCandidate && AccessToken.appears(in: Self.content(of: entry, in: tree))
-  }
-
-  private static func content(of entry: FoundEntry, in tree: TreeLocation) -> [UInt8] {
-    content(of: "\(tree.path)/\(PathText.string(tree.file?.localName ?? entry.path))")
+    let content = content(of: neighbor.path)
+    let mayBeDER =
+      neighbor.name[...].ends(with: ".key") && !content.isEmpty && !content.contains("-----BEGIN ".utf8)
+    return mayBeDER || content.withUnsafeBytes(SecretContent.holdsKey)
   }
 
   /// - Returns: nothing for a file that cannot be read, since that is not sent either.
   private static func content(of path: String) -> [UInt8] {
-    (try? OpenFile.opening(path, O_RDONLY | O_NONBLOCK)?.bytes(at: 0, count: PrivateKeyFile.maximumBytes))
+    (try? OpenFile.opening(path, O_RDONLY | O_NONBLOCK)?.bytes(at: 0, count: SecretContent.maximumBytes))
       ?? []
   }
 }

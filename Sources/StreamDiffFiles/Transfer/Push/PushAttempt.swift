@@ -66,7 +66,7 @@ package struct PushAttempt {
       return try await send(in: session, to: client)
     }
     if session.resumeState.writesDraft, session.resumeState.published == nil {
-      throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
+      throw ClientFailure(.verification, "the draft still differs from its source, so nothing was published")
     }
     // The operations of the last round may have been applied: only another comparison shows what still differs.
     var rest: ComparisonResult<PlanSummary>?

@@ -240,7 +240,9 @@ struct PushBases: Sendable {
     guard case .directory(let source) = attempt.local else { return }
     let isPatched = result.isPatched && !result.isFallbackLarge
     guard let store = choice.store else {
-      if options.keepsBase { observer.warn("--keep-base keeps no copy: \(PushOptions.cacheIsUnusable)") }
+      if options.keepsBase {
+        observer.warn("--keep-base keeps no copy: \(PushOptions.unusableCache(for: source.location.path))")
+      }
       return
     }
     let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
@@ -313,8 +315,9 @@ package struct CopyUpdate: Sendable {
 extension PushOptions {
   var keepsBase: Bool { baseKeeping == .always }
 
-  fileprivate static let cacheIsUnusable =
-    "the cache directory is off or inside SOURCE: set STREAMDIFF_CACHE_DIR to another directory, or --exclude it"
+  fileprivate static func unusableCache(for source: String) -> String {
+    "the cache directory is off or inside \(source): set STREAMDIFF_CACHE_DIR to another directory, or --exclude it"
+  }
 
   /// - Throws: `.refused` if `keepsBase` cannot work for `source`. A missing source passes, and fails in the push.
   package func checkKeptBase(of source: TransferLocation?) throws(ClientFailure) {
@@ -329,7 +332,7 @@ extension PushOptions {
       cacheDirectory(outside: format == .file ? nil : path, excluding: try exclusions(for: source)) == nil
     else { return }
     throw ClientFailure(
-      .refused, "--keep-base has no directory for its copy, because \(Self.cacheIsUnusable)")
+      .refused, "--keep-base has no directory for its copy, because \(Self.unusableCache(for: path))")
   }
 
   /// - Parameter tree: the pushed directory; `nil` for a single file.

@@ -56,7 +56,8 @@ struct PushDriver {
     -> PushResult
   {
     var driver = try PushDriver(transfer, purpose, client)
-    try await PatternCheck.run(driver.exclusions, in: transfer.source)
+    try await PatternCheck.run(
+      driver.exclusions, reviewing: transfer.options.flagPatterns, in: transfer.source)
     // An unreachable server is reported before another database is read.
     if case .external = transfer.source { try await client.checkAccess() }
     do {

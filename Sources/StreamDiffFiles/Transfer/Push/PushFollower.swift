@@ -11,16 +11,12 @@ import Synchronization
 package struct PushFollower: Sendable {
   /// An idle follower compares this often, to warn if the keyspace has changed.
   private static let idleInterval = Duration.seconds(300)
-  private static let stillChanging = ClientFailure(
-    .refused,
-    "SOURCE has not been quiet for 5 s since the deletion guard refused a round; --exclude any file that always changes",
-    reason: .tooManyDeletions)
-
-  private static let scanned = ClientFailure(.failed, "SOURCE has not settled yet")
+  private static let scanned = ClientFailure(.failed, "the source has not settled yet")
 
   /// Runs one push.
   package typealias Round = (PushOptions, PushPurpose, any TransferObserver) async throws -> PushResult
 
+  private let source: String
   private let options: PushOptions
   private let settleTime: Duration
   private let observer: RoundObserver
@@ -28,11 +24,13 @@ package struct PushFollower: Sendable {
   private let series: PushSeries
   private var tree: WatchedTree { state.tree }
 
+  /// - Parameter source: its path, for messages.
   /// - Parameter settleTime: a round waits until the source has been quiet for so long.
   package init(
-    options: PushOptions, series: PushSeries = PushSeries(), settleTime: Duration,
+    of source: String, options: PushOptions, series: PushSeries = PushSeries(), settleTime: Duration,
     observer: any TransferObserver
   ) {
+    self.source = source
     self.options = options
     self.settleTime = settleTime
     self.observer = RoundObserver(observer)
@@ -46,13 +44,19 @@ package struct PushFollower: Sendable {
   /// - Parameter onChange: takes the result of the first round, and of each one that has changed something or left out other entries.
   package func run(_ round: Round, onChange: (PushResult) -> Void) async throws {
     let loop = FollowLoop(.push, warn: observer.base.warn)
+    loop.source = source
     var last: PushResult?
     var wasRefused = false
     try await loop.run {
       try await tree.waitForChanges(atMost: .zero)
       if settleTime > .zero { try await settle(round) }
       // A build that has emptied the source may still be filling it.
-      if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) { throw Self.stillChanging }
+      if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) {
+        throw ClientFailure(
+          .refused,
+          "\(source) has not been quiet for 5 s since the deletion guard refused a round; --exclude any file that always changes",
+          reason: .tooManyDeletions)
+      }
       let result = try await round(options, .round(series), observer)
       wasRefused = false
       observer.endRound()
@@ -83,7 +87,8 @@ package struct PushFollower: Sendable {
     try await ClientFailure.readingSource {
       try await tree.waitUntilQuiet(for: settleTime) {
         guard .now > warningTime else { return }
-        observer.warn("SOURCE does not settle, so nothing is pushed: --exclude the files that keep changing")
+        observer.warn(
+          "\(source) does not settle, so nothing is pushed: --exclude the files that keep changing")
       }
     }
   }

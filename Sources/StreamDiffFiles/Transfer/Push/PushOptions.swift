@@ -9,9 +9,11 @@ public struct PushOptions: Sendable {
   package var deletesFromPipe: Bool = false
   /// Glob patterns of paths that are neither read, sent nor deleted.
   public var exclude: [String]
+  /// The patterns among `exclude` that no file has supplied, for `PatternCheck`; `nil` for all.
+  package var flagPatterns: [String]?
   /// The dangers for which the push neither throws `.refused` nor holds a file back.
   public var allowed: Set<Danger> = []
-  /// The user's own patterns among `exclude`, which the version of a release remembers.
+  /// What the version of a release remembers of the user's patterns.
   package var keptBack: [String] = []
   /// Reports what would change, and changes nothing.
   public var isDryRun: Bool

@@ -62,7 +62,7 @@ extension ClientFailure {
     if unread.count > names.count { names.append("and \(unread.count - names.count) more") }
     self = ClientFailure(
       .failed,
-      "could not read \(unread.count) of SOURCE, so nothing was published; fix or --exclude them: "
+      "could not read \(unread.count) of the files, so nothing was published; fix or --exclude them: "
         + names.joined(separator: "; ")
     ).caused(by: .source)
   }

@@ -17,7 +17,7 @@ struct PushedRound: Sendable {
   {
     guard result.summary.entriesChanged + result.deleted > 0 else { return nil }
     return "keyspace \(keyspace) was changed elsewhere and differs from \(source): "
-      + "the next change of SOURCE, or a new push, overwrites that"
+      + "the next change of \(source), or a new push, overwrites that"
   }
 
   /// Tells of a version that others have published between this round and the next.

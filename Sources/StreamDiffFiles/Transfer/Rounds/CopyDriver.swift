@@ -88,7 +88,8 @@ final class CopyDriver: RoundDriver {
     try await round.startTransfer()
     update { [reader = round.reader] in $0.resolved(hasTarget: reader != nil, reader?.content) }
     guard let reader = round.reader else { return nil }
-    try await PatternCheck.run(try round.run.options.exclusions(), in: job.destination)
+    try await PatternCheck.run(
+      try round.run.options.exclusions(), reviewing: job.options.flagPatterns, in: job.destination)
     try DeploymentLayout.checkOrdinaryPull(to: job.destination, job.options)
     if case .path(let path) = job.destination,
       let own = await FileThreads.run({ [records] in records.exclusion(in: path) })

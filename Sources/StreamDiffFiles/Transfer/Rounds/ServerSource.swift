@@ -236,7 +236,7 @@ package final class ServerSource: VersionSource {
       let lack = log == nil ? "versions, or does not exist" : "channel \(tag)"
       if !hasWarned {
         following.warn(
-          "keyspace \(keyspace) has no \(lack); waiting for channel \(tag), and DEST stays as it is")
+          "keyspace \(keyspace) has no \(lack); waiting for channel \(tag), and changing nothing")
       }
       return nil
     }

@@ -76,7 +76,9 @@ package struct ScanCacheFile: Sendable {
     trees =
       options.cache.isOfDeployment ? [resolved, "\(PathText.split(given).directory)/current"] : [resolved]
     let name = SHA256.digest(identity)
-    let searched = options.cache.secrets.map { SHA256.digest(name.bytes + $0.id.bytes) }
+    let searched = options.cache.secrets.map {
+      SHA256.digest(name.bytes + $0.id.bytes + [SecretContent.revision])
+    }
     if let searched, options.isSource {
       self.name = searched
     } else {

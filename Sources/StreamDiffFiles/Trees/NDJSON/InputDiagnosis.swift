@@ -79,6 +79,6 @@ package struct InputDiagnosis {
   }
 
   var adviceForDestination: String {
-    "DEST looks like \(kind): \(isRecords ? "use --values, " : "")remove it, or choose another path"
+    "The file looks like \(kind): \(isRecords ? "use --values, " : "")remove it, or choose another path"
   }
 }

@@ -7,19 +7,6 @@ package struct IgnoreExceptions: Sendable {
   /// - Parameter patterns: all of the release's own patterns, as `Exclusions` takes them.
   package init(among patterns: [String]) { self.patterns = patterns }
 
-  /// The line that makes an exception for this file or directory.
-  package static func line(for path: [UInt8]) -> String { "!" + ExposedCredential.pattern(for: path) }
-
-  /// What a version remembers of its release's patterns. An exception before the first exclusion keeps nothing back.
-  package static func remembered(of patterns: [String]) -> [String] {
-    var bytes = 0
-    let fitting = patterns.drop(while: Exclusions.isException).prefix { pattern in
-      bytes += pattern.utf8.count
-      return bytes <= Exclusions.maximumSentBytes
-    }
-    return Array(fitting)
-  }
-
   /// The paths that no exception names. One for a whole directory, or with a `*` in the file's name, was not written with
   /// this file in mind.
   package func unnamed(among paths: [[UInt8]]) -> [[UInt8]] {
@@ -35,12 +22,15 @@ package struct IgnoreExceptions: Sendable {
     }
   }
 
-  /// Finds the files that the patterns of the former version exclude, unless the user has made an exception since.
-  /// - Parameter paths: lists the source's files. It is called only if a former pattern is missing.
-  package func keptBack(by former: [String], among paths: () -> [[UInt8]]) -> SourceFacts.KeptBack {
-    let lost = Set(former.filter { !Exclusions.isException($0) }).subtracting(patterns)
-    let added = Self.exceptions(among: patterns.filter { !former.contains($0) })
-    guard !lost.isEmpty, let rules = try? Exclusions(former) else { return SourceFacts.KeptBack() }
+  /// Finds the files that the former version's lost patterns exclude, unless the user has made an exception since.
+  /// - Parameter paths: lists the source's files. It is called only if a pattern is lost.
+  package func keptBack(by former: PatternRecord, in present: PatternRecord, among paths: () -> [[UInt8]])
+    -> SourceFacts.KeptBack
+  {
+    let lost = former.patterns(lostIn: present)
+    let remaining = former.entries.filter { Exclusions.isException($0) || lost.contains($0) }
+    guard !lost.isEmpty, let rules = try? Exclusions(remaining) else { return SourceFacts.KeptBack() }
+    let added = Self.exceptions(among: patterns.filter { !former.entries.contains($0) })
     let lifted = (try? Exclusions(added)) ?? .none
     let matched = paths().filter { rules.contains($0) && !lifted.contains($0) }
     return SourceFacts.KeptBack(paths: unnamed(among: matched), rules: rules)

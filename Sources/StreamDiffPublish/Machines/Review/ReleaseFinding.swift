@@ -51,8 +51,8 @@ package struct ReleaseFinding: Hashable, Sendable {
   package let count: Int
   /// The problem and its remedy.
   package let message: String
-  /// The lines of an ignore file that would accept all of its paths.
-  package var exceptions: [String] = []
+  /// The lines of an ignore file that would leave out all of its paths.
+  package var patterns: [String] = []
 
   /// The finding about content that was rolled back. It counts the one version.
   package static func withdrawal(message: String) -> ReleaseFinding? {
@@ -74,13 +74,15 @@ package struct ReleaseFinding: Hashable, Sendable {
   package static func refusal(of findings: [ReleaseFinding], in facts: SourceFacts, room: Int) -> String {
     var lines = ["nothing was published, because of this:"] + findings.map { "  \($0.message)" }
     var seen: Set<String> = []
-    let exceptions = findings.flatMap(\.exceptions).filter { seen.insert($0).inserted }
-    if !exceptions.isEmpty, exceptions.count <= room, !facts.isSingleFile {
+    let patterns = findings.flatMap(\.patterns).filter { seen.insert($0).inserted }
+    if !patterns.isEmpty, patterns.count <= room, !facts.isSingleFile {
       let file = facts.source + (facts.source.hasSuffix("/") ? "" : "/") + ExcludeFile.ignoreFile
-      lines.append("To ship these files, add these lines to \(file). To leave one out, omit its \"!\".")
-      lines += exceptions
+      lines.append(
+        "To leave these files out, add these lines to \(file). To ship one, put \"!\" before its line.")
+      lines += patterns
     }
-    lines.append("To publish SOURCE as it is, add \(Danger.flag(allowing: findings.map(\.kind.danger)))")
+    lines.append(
+      "To publish \(facts.source) as it is, add \(Danger.flag(allowing: findings.map(\.kind.danger)))")
     return lines.joined(separator: "\n")
   }
 }

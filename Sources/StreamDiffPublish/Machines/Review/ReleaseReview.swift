@@ -56,7 +56,7 @@ package struct ReleaseReview: Sendable {
   private var newSecrets: ReleaseFinding? {
     let paths = facts.secrets.filter { before($0)?.isSecret != true }
     var finding = ReleaseFinding(.newSecret, paths: paths) { "every machine would get the secrets in \($0)" }
-    finding?.exceptions = paths.map(IgnoreExceptions.line)
+    finding?.patterns = paths.map(ExposedCredential.pattern(for:))
     return finding
   }
 
@@ -67,9 +67,9 @@ package struct ReleaseReview: Sendable {
       "\(name) kept back \($0) by a pattern that this release lacks: restore its \(ExcludeFile.ignoreFile), which a CI "
         + "artifact without hidden files drops, or repeat its --exclude"
     }
-    finding?.exceptions = paths.map { path in
+    finding?.patterns = paths.map { path in
       let directory = BytePath(path).parents.first { facts.keptBack.rules.contains($0) }
-      return IgnoreExceptions.line(for: directory ?? path)
+      return ExposedCredential.pattern(for: directory ?? path)
     }
     return finding
   }
@@ -77,7 +77,7 @@ package struct ReleaseReview: Sendable {
   private var misplacedRules: [ReleaseFinding?] {
     facts.misplacedRules.map { rules in
       ReleaseFinding(.misplacedIgnoreFile, paths: rules.paths.filter { before($0) == nil }) {
-        "\(rules.file) names \($0), but only the ignore file at the top of SOURCE is used: move the patterns there"
+        "\(rules.file) names \($0), but only the ignore file at the top of \(facts.source) is used: move the patterns there"
       }
     }
   }
@@ -99,7 +99,7 @@ package struct ReleaseReview: Sendable {
   private var noContent: ReleaseFinding? {
     if facts.isEmptyFirstRelease {
       return ReleaseFinding(.noContent, paths: [], count: 1) { _ in
-        "SOURCE has no files: check that the build has succeeded"
+        "\(facts.source) has no files: check that the build has succeeded"
       }
     }
     return ReleaseFinding(.noContent, paths: emptiedFiles) {
@@ -117,7 +117,7 @@ package struct ReleaseReview: Sendable {
     default: return nil
     }
     return ReleaseFinding(.lostIndexPage, paths: [SourceFacts.indexPage]) {
-      "the top \($0) \(problem), unlike in \(former.version.name): check that SOURCE is the site's own directory, and that the "
+      "the top \($0) \(problem), unlike in \(former.version.name): check that \(facts.source) is the site's own directory, and that the "
         + "build has succeeded"
     }
   }
@@ -170,13 +170,13 @@ package struct ReleaseReview: Sendable {
 
   private var inwardLinks: ReleaseFinding? {
     ReleaseFinding(.inwardLink, paths: facts.inwardLinks.filter(hasNewContent)) {
-      "an absolute link into SOURCE leads elsewhere on the machines: make \($0) relative, as with ln -sr"
+      "an absolute link into \(facts.source) leads elsewhere on the machines: make \($0) relative, as with ln -sr"
     }
   }
 
   private var outwardLinks: ReleaseFinding? {
     ReleaseFinding(.outwardLink, paths: facts.outwardLinks.filter(hasNewContent)) {
-      "the machines would lack what \($0) leads to, which is outside SOURCE: add --copy-links to include it"
+      "the machines would lack what \($0) leads to, which is outside \(facts.source): add --copy-links to include it"
     }
   }
 

@@ -84,7 +84,7 @@ struct FormerVersion {
   private func isSecret(_ record: DirectoryRecord, at path: [UInt8]) async throws -> Bool {
     if SecretFile.sign(of: path, size: record.size) == .name { return true }
     let bytes = try await versions.versions.content(
-      of: path, record, in: version, limit: SecretFile.maximumBytes)
+      of: path, record, in: version, limit: SecretContent.maximumBytes)
     return bytes.map { SecretFile.holdsSecret($0, at: path) } ?? false
   }
 

@@ -119,11 +119,14 @@ final class SourceReview: PushReviewer {
   ) async throws -> FormerFacts {
     let isReadable = !former.version.isUnusable
     if !facts.isSingleFile, !allowed.contains(.keptBack) {
-      var patterns = former.version.keptBack
-      if patterns.isEmpty, isReadable { patterns = try await former.ignoredPatterns() }
+      var record = PatternRecord(entries: former.version.keptBack)
+      if record.entries.isEmpty, isReadable {
+        record = PatternRecord(ignored: try await former.ignoredPatterns())
+      }
       let exceptions = IgnoreExceptions(among: former.versions.options.exclude)
-      facts.keptBack = await FileThreads.run { [patterns, source = former.source] in
-        exceptions.keptBack(by: patterns) {
+      let present = PatternRecord(entries: former.versions.options.keptBack)
+      facts.keptBack = await FileThreads.run { [record, source = former.source] in
+        exceptions.keptBack(by: record, in: present) {
           // The user may have created the ignore file only for the lines of a refusal.
           source.content.entries.filter { $0.kind != .directory && $0.path != WalkSurvey.ignoreFile }.map(
             \.path)

@@ -95,7 +95,7 @@ struct WalkSurvey {
   }
 
   private func head(of entry: FoundEntry) -> [UInt8] {
-    bytes(of: entry.path, count: Int(min(entry.bytes, UInt64(SecretFile.maximumBytes))))
+    bytes(of: entry.path, count: Int(min(entry.bytes, UInt64(SecretContent.maximumBytes))))
   }
 
   /// - Returns: nothing for a file that cannot be read. The push reports that itself.

@@ -17,6 +17,7 @@ package final class RootedDirectory {
   package let name: String
   package let singleFile: TreeLocation.SingleFile?
   package let secrets: SecretSearch?
+  package let isReleased: Bool
   package let asksForWriters: Bool
   private let links: LinkResolver?
   /// Open directories, each in the one before.
@@ -29,6 +30,7 @@ package final class RootedDirectory {
     name = location.path
     singleFile = location.file
     secrets = location.secrets
+    isReleased = location.isReleased
     asksForWriters = location.asksForWriters
     links = location.copiedLinks.map(LinkResolver.init)
   }

@@ -26,6 +26,8 @@ package struct TreeLocation: Sendable {
   package private(set) var copiedLinks: CopiedLinks?
   /// What a scan of this location must not find in a file.
   package var secrets: SecretSearch?
+  /// Whether a scan of this location also looks for the keys and tokens of others.
+  package var isReleased: Bool = false
   /// Whether a scan of this location asks for each file that it reads whether it is open for writing.
   package var asksForWriters: Bool = false
   /// The directory to which `path` led when it was pinned. Without it, each use resolves `path` again.

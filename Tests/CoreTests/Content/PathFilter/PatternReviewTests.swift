@@ -30,7 +30,8 @@ struct PatternReviewTests {
     arguments: [
       ("www/uploads", "/uploads"), ("/srv/www/uploads/", "/uploads/"), ("www/**/*.pem", "/**/*.pem"),
       ("www/docs/*/b.pem", "/docs/*/b.pem"), ("*.{key, pem}", "*.{key,pem}"), ("uploads ", "uploads"),
-      ("cache, uploads", "{cache,uploads}"), ("*.{key,pem", "*.{key,pem}"),
+      ("cache, uploads", "{cache,uploads}"), ("*.{key,pem", "*.{key,pem}"), ("- uploads/", "uploads/"),
+      ("- /docs/old", "/docs/old"),
     ])
   func mistake(pattern: String, correction: String) throws {
     #expect(try review([pattern], of: Self.tree).correction == correction)
@@ -44,6 +45,16 @@ struct PatternReviewTests {
     #expect(try review(["www/uploads"], of: Self.tree + ["www/", "www/uploads/"]).correction == nil)
     #expect(try review(["www/uploads"], of: Self.tree + ["www/", "www/other/"]).correction == "/uploads")
     #expect(try review(["docs, a.key"], of: Self.tree + ["docs, a.key"]).correction == nil)
+  }
+
+  @Test("only the patterns of flags are reviewed, with the alternatives of their braces")
+  func flags() throws {
+    let exclusions = try Exclusions(["*.key,cover", "{www/uploads,tmp}"])
+    for (flags, correction) in [([], nil), (["{www/uploads,tmp}"], "/uploads")] as [([String], String?)] {
+      var review = PatternReview(exclusions, reviewing: flags, treePaths: ["www/"])
+      for path in Self.tree { review.note(Array(path.utf8)) }
+      #expect(review.mistake?.correction == correction)
+    }
   }
 
   @Test("the review lists only the directories that can decide it")

@@ -3,32 +3,6 @@ import Testing
 @testable import CoreSupport
 
 struct ExposedCredentialTests {
-  private static func pem(_ label: String) -> String {
-    "-----BEGIN \(label)-----\r\nAAAA\r\n-----END \(label)-----\r\n"
-  }
-
-  private static let files: [(String, String, Bool)] = [
-    ("ca.key", pem("PRIVATE KEY"), true), ("old", pem("EC PRIVATE KEY"), true),
-    ("locked.pem", pem("ENCRYPTED PRIVATE KEY"), true), ("id_ed25519", pem("OPENSSH PRIVATE KEY"), true),
-    ("both.crt", pem("CERTIFICATE") + pem("RSA PRIVATE KEY"), true), ("der.key", "0\u{1}", true),
-    ("store.p12", "0\u{1}", true), ("ca.crt", pem("CERTIFICATE"), false),
-    ("public.key", pem("PUBLIC KEY"), false), ("empty.key", "", false),
-    ("notes", "A key starts with -----BEGIN PRIVATE KEY-----\n", false),
-  ]
-
-  @Test("a key is known by its PEM label, or else by its name", arguments: files)
-  func recognition(name: String, content: String, isKey: Bool) {
-    #expect(PrivateKeyFile.holdsKey(Array(content.utf8), named: Array(name.utf8)) == isKey)
-  }
-
-  @Test("in a large directory only the names of keys are examined")
-  func candidates() {
-    let data: [[UInt8]] = (0..<PrivateKeyFile.maximumNames).map { Array("\($0).json".utf8) }
-    let keys: [[UInt8]] = [Array("a.key".utf8), Array("b.pem".utf8)]
-    #expect(PrivateKeyFile.candidates(among: data) == data)
-    #expect(PrivateKeyFile.candidates(among: data + keys) == keys)
-  }
-
   @Test("the suggested pattern excludes the file, whatever bytes its path has")
   func patternMatches() throws {
     var random = SplitMix64(seed: 96)
@@ -49,10 +23,11 @@ struct ExposedCredentialTests {
   func refusal() {
     let key = ExposedCredential(path: Array("bob's/[a]*.key".utf8), kind: .besideAuthority("ca.crt"))
     let own = ExposedCredential(path: Array("k".utf8), kind: .own("--sign-key"))
-    let both = ExposedCredential.refusal(of: [key, own], canBeExcluded: true, isRelease: true)
+    let both = ExposedCredential.refusal(of: [key, own], in: "site", isRelease: true)
     #expect(both.hasPrefix("bob's/[a]*.key is a private key beside") && !both.contains("--allow"))
     #expect(both.hasSuffix(#"--exclude '/bob'\''s/\[a\]\*.key' --exclude '/k'"#))
-    let single = ExposedCredential.refusal(of: [own], canBeExcluded: false, isRelease: false)
+    #expect(both.contains("move them out of site,"))
+    let single = ExposedCredential.refusal(of: [own], in: nil, isRelease: false)
     #expect(single.hasPrefix("k is the file of --sign-key") && single.contains(Danger.credentials.flag))
     #expect(!single.contains("--exclude"))
   }

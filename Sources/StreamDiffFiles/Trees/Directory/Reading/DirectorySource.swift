@@ -49,6 +49,7 @@ package struct DirectorySource: SyncSource, ContentWrapper {
     let changes = SourceChanges()
     var location = location
     if options.isSource { location.secrets = options.cache.secrets ?? options.cache.secretsInChangedFiles }
+    location.isReleased = options.isSource && options.cache.secrets != nil
     location.asksForWriters = options.isSource
     let scan = try await DirectoryScan.run(location, options, meter: meter)
     return try await DirectorySource(scan, of: location, options, changes, start: changes.start, gone: [])

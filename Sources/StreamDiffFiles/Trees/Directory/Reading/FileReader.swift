@@ -93,16 +93,16 @@ package struct FileReader: ~Copyable {
   /// How far `refuseSecrets` must see beyond a piece before that may be sent.
   var lookahead: Int { tree.secrets == nil ? 0 : SecretSearch.reach }
 
-  /// Also notes a file that is somebody else's private key, for the review of a release.
-  /// - Throws: an error that ends the scan, if this part of a file has one of the location's secrets.
+  /// For a release, it also searches a small file for the keys and tokens of others, and notes a key for the review.
+  /// - Throws: an error that ends the scan, if this part of a file has such a token, or one of the location's secrets.
   func refuseSecrets(in part: UnsafeMutableRawBufferPointer, of opened: OpenedEntry) throws(FileError) {
-    guard let secrets = tree.secrets else { return }
-    if opened.bytes == UInt64(part.count), SecretFile.mayBeKey(UnsafeRawBufferPointer(part).bytes),
-      SecretFile.isKey(Array(part))
-    {
-      keys.paths.insert(opened.entry.path)
+    let content = UnsafeRawBufferPointer(part)
+    var kind = tree.secrets?.find(in: content.bytes)
+    if tree.isReleased, opened.bytes <= UInt64(SecretContent.maximumBytes) {
+      if SecretContent.holdsKey(content) { keys.paths.insert(opened.entry.path) }
+      if SecretContent.holdsToken(content) { kind = .token }
     }
-    guard let kind = secrets.find(in: UnsafeRawBufferPointer(part).bytes) else { return }
+    guard let kind else { return }
     let exposed = ExposedCredential(path: opened.entry.path, kind: kind)
     var error = FileError(.refused, exposed.refusalOfContent(canBeExcluded: tree.singleFile == nil))
     error.isExposure = true
