@@ -61,7 +61,7 @@ struct WriterCheck: Sendable {
     }
     throw ClientFailure(
       .refused,
-      "nothing was published, because a program is still creating or removing files in SOURCE, such as "
+      "nothing was published, because a program is still creating or removing files in \(source.location.path), such as "
         + "\(printable(path)): wait until the build has finished, or --exclude such files if they are temporary"
     )
   }
