@@ -76,7 +76,7 @@ package struct PatchHistory: Sendable {
   /// The log index up to which the history has followed the versions, and their digest there.
   var known: (index: LogIndex, versions: Digest)
   /// Only versions that were published after this entry get a step.
-  var clearedAt: LogIndex
+  package internal(set) var clearedAt: LogIndex
   /// The oldest is first.
   package internal(set) var steps: [Step] = []
 }

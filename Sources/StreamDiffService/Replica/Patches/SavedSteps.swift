@@ -22,6 +22,8 @@ final class SavedSteps: Sendable {
   private struct State {
     var histories: [UInt32: PatchHistory] = [:]
     var unsaved: Set<UInt32> = []
+    /// For each history, the last clearing that is durable.
+    var syncedClearings: [UInt32: LogIndex] = [:]
     /// By path.
     var files: [String: any RootPatchFile] = [:]
   }
@@ -128,8 +130,12 @@ final class SavedSteps: Sendable {
     for path in unlisted.keys { files.removeName(path) }
     for (keyspace, history) in changed {
       let name = Self.name(of: keyspace)
+      // A power cut must not undo a clearing. Any other change that it loses only costs comparisons.
+      let synced: LogIndex? = state.withLock { exchange(&$0.syncedClearings[keyspace], with: nil) }
       let isWritten =
-        history.flatMap { try? historyFiles.write($0.encoded, as: name, isDurable: true) } != nil
+        history.flatMap { try? historyFiles.write($0.encoded, as: name, isDurable: $0.clearedAt != synced) }
+        != nil
+      if isWritten { state.withLock { $0.syncedClearings[keyspace] = history?.clearedAt } }
       // An outdated file could bring back what was cleared.
       if !isWritten { files.removeName(historyFiles.path(of: name)) }
     }
