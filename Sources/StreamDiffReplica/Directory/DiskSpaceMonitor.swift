@@ -16,6 +16,8 @@ final class DiskSpaceMonitor: Sendable {
     var total: UInt64 = 0
     var needed: UInt64 = 0
     var compactionBytes: UInt64 = 0
+    /// The free space below which even deletions are refused.
+    var deletionFloor: UInt64 = 0
   }
 
   private let directory: String
@@ -60,7 +62,15 @@ final class DiskSpaceMonitor: Sendable {
 
   var availableBytes: UInt64 { state.withLock { $0.available } }
 
-  /// The bytes that a flush or a compaction may write without taking the space of the next log segment.
+  /// The bytes that a compaction may write without making the disk refuse deletions.
+  var rewritableBytes: UInt64 {
+    state.withLock { $0.available - min($0.available, max(segmentBytes, $0.deletionFloor)) }
+  }
+
+  /// Whether a large disk stays above its floor with so much more garbage.
+  func hasRoom(forAnother bytes: UInt64) -> Bool { headroom().available >= max(bytes, 1 << 30) }
+
+  /// The bytes that a flush may write without taking the space of the next log segment.
   var spareBytes: UInt64 { state.withLock { $0.available - min($0.available, segmentBytes) } }
 
   /// Just below the floor a few segments are still kept: a follower that is a moment behind would otherwise need a repair, when its
@@ -101,8 +111,9 @@ final class DiskSpaceMonitor: Sendable {
       state.available = space.available
       state.total = space.total
       state.needed = state.floor.needed(reading)
+      state.deletionFloor = segmentBytes + buffer
       state.accepted = state.floor.acceptedDemand(
-        reading, reserve: segmentBytes + buffer, compaction: compaction)
+        reading, reserve: state.deletionFloor, compaction: compaction)
       let remedy = state.accepted >= .deletion ? "; add disk space, delete keys or drop a keyspace" : ""
       // Once it is read-only, the replica waits for an eighth more.
       let wanted = space.available < state.needed ? state.needed : state.needed + state.needed / 8

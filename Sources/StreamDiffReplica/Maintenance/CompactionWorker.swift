@@ -139,7 +139,7 @@ final class CompactionWorker {
       if packs.isSurveyDue { collectPacks(files, now) }
       return
     }
-    let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
+    let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: candidates(in: files)), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
       (plan, blocked) = (latest.garbage.isEmpty ? nil : latest, nil)
       if plan != nil { endPacksOfLog() }
@@ -154,6 +154,15 @@ final class CompactionWorker {
     }
     lastStart = now
     report(compact(due.garbage.map(\.keyspace), files, reclaiming: due.garbage))
+  }
+
+  /// The garbage of a directory is mostly in packs, where a compaction of its tables frees nothing. So with room on the disk,
+  /// it has to reach half the size of those tables.
+  private func candidates(in files: StateFiles) -> [CompactionPolicy.Candidate] {
+    let all: [CompactionPolicy.Candidate] = files.garbage
+    guard !all.isEmpty, disk.hasRoom(forAnother: files.totalBytes) else { return all }
+    let plain: Set<UInt32> = PackedKeyspaces(store.keyspaces).plain
+    return all.filter { plain.contains($0.keyspace) || $0.garbage >= $0.stored / 2 }
   }
 
   /// Reclaims what was written and deleted after a slow reader's view opened. The plan itself waits for that reader.
@@ -178,7 +187,7 @@ final class CompactionWorker {
   /// The engine's own compactions turn overwritten values into garbage of blob files.
   private func checkBlobs(_ files: StateFiles, isBelowFloor: Bool, _ now: Duration) {
     guard files.blobGarbage >= CompactionPolicy(isBelowFloor: isBelowFloor).minimumGarbage,
-      let first = files.blobSteps(isThorough: isBelowFloor, spareBytes: disk.spareBytes).first
+      let first = files.blobSteps(isThorough: isBelowFloor, spareBytes: disk.rewritableBytes).first
     else { return }
     lastStart = now
     report(shortage(toCollect: first, files) ?? compact([], files, reclaiming: []))
@@ -188,7 +197,7 @@ final class CompactionWorker {
   private func endPacksOfLog() { if store.usesPacks { node.endPacks() } }
 
   private func collectPacks(_ files: StateFiles, _ now: Duration) {
-    if let shortage = shortage(of: files.bufferedBytes) { return report(shortage) }
+    if let shortage = shortage(of: files.bufferedBytes, isFlush: true) { return report(shortage) }
     releaseMarks(now)
     do throws(StorageError) {
       if disk.refusal != nil { node.flushed(through: try store.flush()) }
@@ -247,7 +256,7 @@ final class CompactionWorker {
     plan = nil
     do throws(StorageError) {
       // A flush that fails ends all writes.
-      if let shortage = shortage(of: files.bufferedBytes) { return shortage }
+      if let shortage = shortage(of: files.bufferedBytes, isFlush: true) { return shortage }
       let covered = try store.flush()
       status.counters.flushes.add(1)
       node.flushed(through: covered)
@@ -269,7 +278,7 @@ final class CompactionWorker {
       files.forget(garbage)
       disk.sample()
       for step in files.blobSteps(
-        isThorough: keyspaces == nil || disk.refusal != nil, spareBytes: disk.spareBytes)
+        isThorough: keyspaces == nil || disk.refusal != nil, spareBytes: disk.rewritableBytes)
       {
         if let shortage = shortage(toCollect: step, files) { return shortage }
         try files.collect(step)
@@ -288,9 +297,9 @@ final class CompactionWorker {
     shortage(of: step.reduce(files.nextCompactionBytes + files.retainedBytes) { $0 + $1.liveBytes })
   }
 
-  private func shortage(of needed: UInt64) -> ReplicaError? {
+  private func shortage(of needed: UInt64, isFlush: Bool = false) -> ReplicaError? {
     disk.sample()
-    let spare = disk.spareBytes
+    let spare = isFlush ? disk.spareBytes : disk.rewritableBytes
     guard needed > spare else { return nil }
     return ReplicaError(
       .readOnly,

@@ -70,7 +70,8 @@ struct PackMaintenance {
   ) throws(StorageError) -> ReplicaError? {
     guard let packs = PackCollector(of: store) else { return nil }
     let policy: PackPolicy = PackPolicy(
-      isThorough: isThorough, packBytes: packs.packBytes, spareBytes: disk.spareBytes)
+      isThorough: isThorough, packBytes: packs.packBytes, spareBytes: disk.rewritableBytes,
+      hasRoom: disk.hasRoom(forAnother: packs.totalBytes))
     var remaining = surveyed
     // A slow reader may appear after any step, and its packs then leave the plan.
     var plan = policy.steps(for: packs.rewritable(surveyed))[...]

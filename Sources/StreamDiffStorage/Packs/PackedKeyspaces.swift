@@ -1,15 +1,15 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// Tells which keyspaces of a state can have places, by their ids. An unknown one can.
-struct PackedKeyspaces: Sendable {
+package struct PackedKeyspaces: Sendable {
   /// The keyspaces without places.
-  private(set) var plain: Set<UInt32> = []
+  package private(set) var plain: Set<UInt32> = []
   /// The histories of directories. Only their long values can have places.
   private(set) var histories: Set<UInt32> = []
 
   init() {}
 
-  init(_ keyspaces: some Collection<KeyspaceRecord>) {
+  package init(_ keyspaces: some Collection<KeyspaceRecord>) {
     let directories = Set(keyspaces.filter { $0.kind == .directory }.map(\.name))
     for keyspace in keyspaces where keyspace.kind != .directory {
       if keyspace.name.historyOwner.map(directories.contains) == true {

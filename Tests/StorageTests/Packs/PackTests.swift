@@ -152,6 +152,18 @@ struct PackTests {
     #expect(policy.steps(for: small) == [small] && policy.steps(for: small.dropLast()).isEmpty)
   }
 
+  @Test("with room on the disk, only packs that are half garbage are rewritten, unless an operator asks")
+  func policyWithRoom() {
+    let packs = [40, 32, 33, 10, 40].enumerated().map {
+      PackUsage(number: UInt32($0), bytes: 64 << 20, liveBytes: $1 << 20)
+    }
+    func selected(isThorough: Bool) -> [UInt32] {
+      PackPolicy(isThorough: isThorough, packBytes: 64 << 20, spareBytes: 1 << 40, hasRoom: true)
+        .steps(for: packs).joined().map(\.number)
+    }
+    #expect(selected(isThorough: false) == [3, 1] && selected(isThorough: true).count == packs.count)
+  }
+
   @Test("a snapshot keeps its pieces, also if they are moved or deleted before its files are linked")
   func snapshot() throws {
     let store = try open()

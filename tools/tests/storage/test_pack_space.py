@@ -1,6 +1,7 @@
 """Readers, repairs and snapshots take only the disk space that they need, and `status` shows where it is."""
 
 import contextlib
+import random
 import shutil
 import subprocess
 
@@ -9,12 +10,13 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from file_trees import read_tree
+from local_files import write_tree
 from retries import eventually
 from rotten_bits import flip_in
 from snapshots import WHOLE_CHUNKS, create
 from streamdiff_tools import Server, run, run_json, status, wait_until
 from test_disk_space import MIB, group_on, state_bytes, tree
-from test_packs import packs, pulled, push
+from test_packs import pack_bytes, packs, pulled, push, written_bytes
 from versions import repair
 
 PARTS = ("content", "history", "garbage", "log", "snapshots", "other")
@@ -64,6 +66,29 @@ def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server
         resume()
         assert command.process.wait(60) == 0
     assert read_tree(tmp_path / "far") == read_tree(site)
+
+
+def test_scattered_updates_are_written_about_once_and_their_garbage_is_bounded(server, tmp_path):
+    if shutil.disk_usage(tmp_path).free < 4 << 30:
+        pytest.skip("a disk that is short of space is collected sooner")
+    numbers = random.Random(1)
+    source = write_tree(tmp_path / "source", {str(name): numbers.randbytes(100_000) for name in range(400)})
+
+    def replace(count):
+        compactions = server.log_text().count("compacted the state")
+        for name in numbers.sample(range(400), count):
+            (source / str(name)).write_bytes(numbers.randbytes(100_000))
+        push(source, server=server)
+        wait_until(lambda: server.log_text().count("compacted the state") > compactions, 90, "a collection")
+
+    push(source, server=server)
+    before = written_bytes(server)
+    replace(150)
+    replace(150)
+    assert written_bytes(server) - before < 45_000_000
+    replace(300)
+    wait_until(lambda: pack_bytes(server) < 2 * 41_000_000, 60, "less garbage than content")
+    assert pulled(server, tmp_path / "copy") == read_tree(source)
 
 
 def test_a_missing_pack_keeps_its_number(server, tmp_path):

@@ -48,13 +48,16 @@ package struct PackPolicy: Hashable, Sendable {
   }
 
   private let isThorough: Bool
+  private let hasRoom: Bool
   private let packBytes: UInt64
   private let stepBytes: UInt64
 
   /// - Parameters:
   ///   - isThorough: disk space is short, or an operator asked for a compaction.
   ///   - spareBytes: the disk space that is free for new packs.
-  package init(isThorough: Bool, packBytes: UInt64, spareBytes: UInt64) {
+  ///   - hasRoom: the disk could hold the state once more.
+  package init(isThorough: Bool, packBytes: UInt64, spareBytes: UInt64, hasRoom: Bool = false) {
+    self.hasRoom = hasRoom
     self.isThorough = isThorough
     self.packBytes = packBytes
     stepBytes = min(spareBytes / 2, Self.maximumStepBytes)
@@ -77,6 +80,9 @@ package struct PackPolicy: Hashable, Sendable {
 
   /// Garbage may reach a quarter of the live bytes, and is then cut to an eighth. A thorough collection leaves no pack with more
   /// than a sixteenth, which is above what padding can take.
+  ///
+  /// Those bounds cost several written bytes for each one that they free. So a disk with room keeps each pack until half of it is
+  /// garbage: a collection then writes no more than it frees, and garbage may reach the size of the live bytes.
   private func select(from packs: [PackUsage]) -> [PackUsage] {
     let emptiestFirst: [PackUsage] = packs.sorted {
       Double($0.liveBytes) * Double($1.bytes) < Double($1.liveBytes) * Double($0.bytes)
@@ -86,7 +92,9 @@ package struct PackPolicy: Hashable, Sendable {
     let isExceeded: Bool = garbage > max(live / 4, CompactionPolicy(isBelowFloor: false).minimumGarbage)
     let mergesSmall: Bool = packs.count(where: isSmall) > Self.smallPacks
     return emptiestFirst.filter { pack in
-      let isWasteful: Bool = isThorough ? pack.garbage > pack.bytes / 16 : isExceeded && garbage > live / 8
+      let pays: Bool = !hasRoom || pack.garbage >= pack.liveBytes
+      let isWasteful: Bool =
+        isThorough ? pack.garbage > pack.bytes / 16 : isExceeded && garbage > live / 8 && pays
       guard isWasteful || mergesSmall && isSmall(pack) else { return false }
       garbage -= pack.garbage
       return true
