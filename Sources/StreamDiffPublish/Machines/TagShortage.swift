@@ -4,7 +4,7 @@ package import StreamDiffCore
 ///
 /// Nothing removes them unasked, because a channel that looks idle may be read by a mirror or a weekly job.
 package struct TagShortage: Sendable {
-  /// Each takes a call to read its moves.
+  /// Ranking reads the moves of each.
   private static let maximumSuspects: Int = 48
   private static let namedChannels: Int = 8
 

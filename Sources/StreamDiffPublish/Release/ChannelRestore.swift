@@ -24,6 +24,14 @@ package struct ChannelRestore {
   /// Words the advice to repeat the restore for only one channel, or with further flags.
   package typealias Advice = @Sendable (_ channel: VersionTag?, _ flags: [String]) -> String
 
+  /// The last read of the channels. Each read lists all versions, so the releases that have nothing to move share one.
+  private final class Reading {
+    var positions: [ChannelPosition] = []
+    var expiry: ContinuousClock.Instant = .now
+  }
+
+  /// For how long a `Reading` serves, unless the restore itself changes a channel.
+  private static let readingLifetime: Duration = .seconds(5)
   /// How many removed channels a message names.
   private static let namedChannels: Int = 5
 
@@ -31,6 +39,7 @@ package struct ChannelRestore {
   private let server: ServerChannels
   private let observer: any TransferObserver
   private let advice: Advice
+  private let reading: Reading = Reading()
 
   package init(
     from backup: any ChannelBackup, to keyspace: KeyspaceName, on client: StreamDiffClient,
@@ -63,6 +72,7 @@ package struct ChannelRestore {
     let live: VersionLog? = try await liveLog()
     let plan: RestorePlan = try checkedPlan(of: history, scope, over: live ?? VersionLog())
     let positions = try await server.versions.positions(of: plan.channels.map(\.name))
+    reading.positions = positions
     for position in positions { try check(position, allowing: options.allowed, in: plan) }
 
     // The channels of one backup need not resemble each other, so a restore that is repeated after a kill must not judge
@@ -221,10 +231,29 @@ package struct ChannelRestore {
   }
 
   private func release(_ step: Step) async -> ReleaseRecord {
-    await ReleaseDriver(
+    var driver: ReleaseDriver = ReleaseDriver(
       .publish(via: nil), on: step.target, source: step.source, options: step.options, client: server.client,
-      observer: observer
-    ).run()
+      observer: observer)
+    driver.unchangedPosition = await unchangedPosition(for: step)
+    let record: ReleaseRecord = await driver.run()
+    if record.target?.stage.change != .unchanged, !step.source.isDryRun { reading.expiry = .now }
+    return record
+  }
+
+  /// A channel with the right content still gets its release, which repairs damage, ends holds and waits for the machines.
+  private func unchangedPosition(for step: Step) async -> ChannelPosition? {
+    guard !step.moves else { return nil }
+    if .now >= reading.expiry {
+      // The release reports the failure of its own read.
+      guard
+        let positions = try? await server.versions.positions(
+          of: reading.positions.map(\.channel), findsDeployFiles: true)
+      else { return nil }
+      (reading.positions, reading.expiry) = (positions, .now + Self.readingLifetime)
+    }
+    return reading.positions.first {
+      $0.channel == step.target.channel && $0.current?.root == step.root && $0.rollout == nil
+    }
   }
 
   // MARK: Without stable

@@ -28,6 +28,9 @@ package struct ReleaseDriver {
   private var pushEnd: ContinuousClock.Instant?
   /// Whether a move has preceded the next `watch`.
   private var hasMoved: Bool = false
+  /// A recent position of the target, which has the source's content there. While the job changes nothing, this stands in
+  /// for its reads, and the job does not warn of the limits on tags.
+  var unchangedPosition: ChannelPosition?
 
   /// - Parameter source: what the goal `publish` pushes.
   package init(
@@ -83,6 +86,11 @@ package struct ReleaseDriver {
       do { event = try await performDespiteOutage(action) } catch {
         event = failed(action, ClientFailure(error))
       }
+      switch event {
+      case .read, .named, .waited: break
+      case .pushed(let version) where version == nil || version?.number == unchangedPosition?.version: break
+      default: unchangedPosition = nil
+      }
       machine.step(event)
       record.initialVersion = machine.initialVersion
       if case .wait(_, .canaries) = action { afterCanaries(record) }
@@ -96,7 +104,7 @@ package struct ReleaseDriver {
     record.undoBatch = machine.undoBatch
     record.waysOut = machine.waysOut
     record.strandedCanaries = machine.strandedCanaries
-    if var shortage = machine.tagShortage, !Task.isCancelled {
+    if var shortage = machine.tagShortage, unchangedPosition == nil, !Task.isCancelled {
       try? shortage.rank(
         await channels.positions(of: shortage.suspects, mayBeNew: true),
         by: await channels.reports(listsAll: false))
@@ -204,8 +212,10 @@ package struct ReleaseDriver {
     async let asked: RolloutStatus? =
       withReports || isFirst && listsAll ? watcher.reports(listsAll: listsAll) : nil
     async let amended: Void = channels.amend(by: amendment)
-    let positions = try await channels.positions(
-      of: names, mayBeNew: machine.goal.pushes, findsDeployFiles: isFirst)
+    let positions: [ChannelPosition] =
+      if let unchangedPosition, names == [target] { [unchangedPosition] } else {
+        try await channels.positions(of: names, mayBeNew: machine.goal.pushes, findsDeployFiles: isFirst)
+      }
     try await role
     try await amended
     self.amendment = ReleaseLedger()

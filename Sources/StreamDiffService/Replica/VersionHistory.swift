@@ -92,6 +92,20 @@ struct VersionHistory: Sendable {
     return log
   }
 
+  /// The histories of as many of these tags as fit an answer. Blocks.
+  func histories(of names: [String], in view: StateView) throws -> [VersionLog.TagHistory] {
+    var histories: [VersionLog.TagHistory] = []
+    var bytes: Int = 0
+    for tag in names.map({ VersionTag($0) }) where bytes < 1 << 20 {
+      let moves: [TagMove] = try tag.map { try view.moves(of: $0, in: keyspace.name) } ?? []
+      histories.append(
+        .init(
+          moves: moves.reversed().map(VersionLog.Move.init), rollout: rollouts.first { $0.channel == tag }))
+      bytes += moves.reduce(0) { $0 + 64 + $1.note.writer.utf8.count + $1.note.message.utf8.count }
+    }
+    return histories
+  }
+
   /// - Parameter version: the one with the tag that `init` was given, or else the newest.
   func lineage(of version: VersionRecord?) -> Lineage {
     let restore = RestoreRecord(in: controls)

@@ -204,29 +204,32 @@ public struct KeyspaceVersions: Sendable {
   package func position(of channel: VersionTag, findsDeployFiles: Bool = false) async throws(ClientFailure)
     -> ChannelPosition
   {
-    do {
-      return ChannelPosition(
-        of: channel,
-        in: try await log(of: "", findsDeployFiles: findsDeployFiles, movesOf: channel.description))
-    } catch {
-      guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
-      return ChannelPosition(of: channel, in: nil)
-    }
+    try await positions(of: [channel], findsDeployFiles: findsDeployFiles)[0]
   }
 
-  /// The positions of many channels, by name. Each takes a call, of which 16 run at a time.
-  package func positions(of channels: [VersionTag], findsDeployFiles: Bool = false) async throws
+  /// The positions of many channels, by name. One answer usually has all of them, but only one if the server has 0.10.0.
+  package func positions(of channels: [VersionTag], findsDeployFiles: Bool = false)
+    async throws(ClientFailure)
     -> [ChannelPosition]
   {
-    try await withThrowingTaskGroup(of: ChannelPosition.self) { group in
-      var positions: [ChannelPosition] = []
-      for (count, channel) in channels.enumerated() {
-        if count >= 16, let position = try await group.next() { positions.append(position) }
-        group.addTask { try await position(of: channel, findsDeployFiles: findsDeployFiles) }
+    var positions: [ChannelPosition] = []
+    while let next = channels.dropFirst(positions.count).first {
+      let others = channels.dropFirst(positions.count + 1).prefix(VersionLog.TagHistory.maximumCount)
+      var answer: VersionLog?
+      do {
+        answer = try await log(
+          of: "", findsDeployFiles: findsDeployFiles, movesOf: next.description,
+          and: others.map(\.description))
+      } catch {
+        guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
       }
-      for try await position in group { positions.append(position) }
-      return positions.sorted { $0.channel < $1.channel }
+      let first: ChannelPosition = ChannelPosition(of: next, in: answer)
+      positions +=
+        [first]
+        + zip(others, answer?.otherTags ?? others.map { _ in .init(moves: [], rollout: nil) }).map(
+          first.sibling)
     }
+    return positions.sorted { $0.channel < $1.channel }
   }
 
   /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
@@ -264,7 +267,7 @@ public struct KeyspaceVersions: Sendable {
 
   package func log(
     of version: String, countsFiles: Bool = false, findsDeployFiles: Bool = false, movesOf tag: String = "",
-    withLineage: Bool = false
+    and otherTags: [String] = [], withLineage: Bool = false
   )
     async throws(ClientFailure) -> VersionLog
   {
@@ -273,6 +276,7 @@ public struct KeyspaceVersions: Sendable {
     request.countsFiles = countsFiles
     request.findsDeployFiles = findsDeployFiles
     request.wantsLineage = withLineage
+    request.otherTags = otherTags
     request.tag = tag
     request.isLocal = client.readsLocally
     do {

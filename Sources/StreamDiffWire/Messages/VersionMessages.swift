@@ -13,6 +13,7 @@ package struct VersionRequest: WireMessage {
   package var version = ""
   package var isLocal = false
   package var tag = ""
+  package var otherTags: [String] = []
   package var keep: UInt32 = 0
   package var session: SessionID?
   package var ifRoot: Digest?
@@ -35,6 +36,9 @@ package struct VersionRequest: WireMessage {
       request.version = try ProtoCoding.string(message.version, "version")
       request.isLocal = message.local != 0
       request.tag = try ProtoCoding.string(message.tag, "tag")
+      for position in 0..<min(message.n_other_tags, VersionLog.TagHistory.maximumCount) {
+        request.otherTags.append(try ProtoCoding.string(message.other_tags[position], "other_tags"))
+      }
       request.keep = message.keep
       request.wantsLineage = message.lineage != 0
       request.isRollback = message.rollback != 0
@@ -54,6 +58,10 @@ package struct VersionRequest: WireMessage {
   package func encode(into buffer: inout ByteBuffer) {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__VersionRequest(), streamdiff__v1__version_request__init)
     {
+      var names: [UnsafeMutablePointer<CChar>?] = []
+      for name in otherTags { names.append($1.string(name)) }
+      $0.n_other_tags = names.count
+      $0.other_tags = $1.array(copying: names)
       $0.keyspace = $1.string(keyspace)
       $0.version = $1.string(version)
       $0.local = isLocal ? 1 : 0
@@ -275,14 +283,12 @@ extension VersionLog {
     let reason = try ProtoCoding.string(message.own_numbers, "own_numbers")
     ownNumbers = reason.isEmpty ? nil : reason
     index = try ProtoCoding.index(message.index, "index")
-    for position in 0..<message.n_moves {
-      let fields = message.moves[position]!.pointee
-      var move = Move(from: fields.from == 0 ? nil : fields.from, to: fields.to)
-      (move.time, move.isRollback) = (fields.time, fields.rollback != 0)
-      move.writer = try ProtoCoding.string(fields.writer, "writer")
-      move.message = try ProtoCoding.string(fields.message, "message")
-      move.index = try ProtoCoding.index(fields.index, "index")
-      moves.append(move)
+    moves = try Move.all(message.moves, count: message.n_moves)
+    for position in 0..<message.n_other_tags {
+      let tag = message.other_tags[position]!.pointee
+      otherTags.append(
+        TagHistory(moves: try Move.all(tag.moves, count: tag.n_moves), rollout: try BatchRollout(tag.rollout))
+      )
     }
     rollout = try BatchRollout(message.rollout)
     wasStableRemoved = message.stable_removed != 0
@@ -320,11 +326,12 @@ extension VersionLog {
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue
     message.n_moves = moves.count
-    message.moves = arena.messages(moves, streamdiff__v1__tag_move__init) {
-      ($0.from, $0.to, $0.time, $0.rollback) = ($1.from ?? 0, $1.to, $1.time, $1.isRollback ? 1 : 0)
-      $0.index = $1.index.rawValue
-      $0.writer = $2.string($1.writer)
-      $0.message = $2.string($1.message)
+    message.moves = arena.messages(moves, streamdiff__v1__tag_move__init) { $1.fill(&$0, &$2) }
+    message.n_other_tags = otherTags.count
+    message.other_tags = arena.messages(otherTags, streamdiff__v1__tag_history__init) { message, tag, arena in
+      message.n_moves = tag.moves.count
+      message.moves = arena.messages(tag.moves, streamdiff__v1__tag_move__init) { $1.fill(&$0, &$2) }
+      message.rollout = tag.rollout?.encoded(in: &arena)
     }
     guard let lineage else { return }
     message.lineage = arena.message(streamdiff__v1__lineage__init) {
@@ -336,6 +343,33 @@ extension VersionLog {
       $0.named_epoch = lineage.naming?.epoch ?? 0
       $0.candidate_epoch = lineage.candidate?.epoch ?? 0
     }
+  }
+}
+
+extension VersionLog.Move {
+  fileprivate static func all(
+    _ messages: UnsafeMutablePointer<UnsafeMutablePointer<Streamdiff__V1__TagMove>?>?, count: Int
+  )
+    throws(WireError) -> [Self]
+  {
+    var moves: [Self] = []
+    for message in UnsafeBufferPointer(start: messages, count: count) {
+      let fields = message!.pointee
+      var move = Self(from: fields.from == 0 ? nil : fields.from, to: fields.to)
+      (move.time, move.isRollback) = (fields.time, fields.rollback != 0)
+      move.writer = try ProtoCoding.string(fields.writer, "writer")
+      move.message = try ProtoCoding.string(fields.message, "message")
+      move.index = try ProtoCoding.index(fields.index, "index")
+      moves.append(move)
+    }
+    return moves
+  }
+
+  fileprivate func fill(_ move: inout Streamdiff__V1__TagMove, _ arena: inout MessageArena) {
+    (move.from, move.to, move.time, move.rollback) = (from ?? 0, to, time, isRollback ? 1 : 0)
+    move.index = index.rawValue
+    move.writer = arena.string(writer)
+    move.message = arena.string(message)
   }
 }
 

@@ -187,6 +187,51 @@ void   streamdiff__v1__version_log__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_log__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__tag_history__init
+                     (Streamdiff__V1__TagHistory         *message)
+{
+  static const Streamdiff__V1__TagHistory init_value = STREAMDIFF__V1__TAG_HISTORY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__tag_history__get_packed_size
+                     (const Streamdiff__V1__TagHistory *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_history__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__tag_history__pack
+                     (const Streamdiff__V1__TagHistory *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_history__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__tag_history__pack_to_buffer
+                     (const Streamdiff__V1__TagHistory *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_history__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__TagHistory *
+       streamdiff__v1__tag_history__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__TagHistory *)
+     protobuf_c_message_unpack (&streamdiff__v1__tag_history__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__tag_history__free_unpacked
+                     (Streamdiff__V1__TagHistory *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__tag_history__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__lineage__init
                      (Streamdiff__V1__Lineage         *message)
 {
@@ -636,7 +681,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__amend_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__amend_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[16] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[17] =
 {
   {
     "keyspace",
@@ -830,6 +875,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "other_tags",
+    17,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__VersionRequest, n_other_tags),
+    offsetof(Streamdiff__V1__VersionRequest, other_tags),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
   14,   /* field[14] = batches */
@@ -842,6 +899,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
   11,   /* field[11] = lineage */
   2,   /* field[2] = local */
   7,   /* field[7] = message */
+  16,   /* field[16] = other_tags */
   13,   /* field[13] = read_index */
   12,   /* field[12] = rollback */
   5,   /* field[5] = session */
@@ -852,7 +910,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 16 }
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -862,14 +920,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  16,
+  17,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[14] =
 {
   {
     "versions",
@@ -1027,6 +1085,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "other_tags",
+    15,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__VersionLog, n_other_tags),
+    offsetof(Streamdiff__V1__VersionLog, other_tags),
+    &streamdiff__v1__tag_history__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   3,   /* field[3] = draft */
@@ -1038,6 +1108,7 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   11,   /* field[11] = ledger */
   8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
+  13,   /* field[13] = other_tags */
   6,   /* field[6] = own_numbers */
   9,   /* field[9] = rollout */
   10,   /* field[10] = stable_removed */
@@ -1047,7 +1118,7 @@ static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[2 + 1]
 {
   { 1, 0 },
   { 12, 10 },
-  { 0, 13 }
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -1057,11 +1128,62 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  13,
+  14,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   2,  streamdiff__v1__version_log__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__tag_history__field_descriptors[2] =
+{
+  {
+    "moves",
+    1,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__TagHistory, n_moves),
+    offsetof(Streamdiff__V1__TagHistory, moves),
+    &streamdiff__v1__tag_move__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "rollout",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagHistory, rollout),
+    &streamdiff__v1__batch_rollout__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__tag_history__field_indices_by_name[] = {
+  0,   /* field[0] = moves */
+  1,   /* field[1] = rollout */
+};
+static const ProtobufCIntRange streamdiff__v1__tag_history__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__tag_history__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.TagHistory",
+  "TagHistory",
+  "Streamdiff__V1__TagHistory",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__TagHistory),
+  2,
+  streamdiff__v1__tag_history__field_descriptors,
+  streamdiff__v1__tag_history__field_indices_by_name,
+  1,  streamdiff__v1__tag_history__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__tag_history__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[6] =

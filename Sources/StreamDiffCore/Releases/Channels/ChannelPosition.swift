@@ -1,14 +1,14 @@
 /// Where a channel stands at one moment, and how it got there.
 package struct ChannelPosition: Sendable {
-  package let channel: VersionTag
+  package private(set) var channel: VersionTag
   /// `nil` if the channel does not exist.
-  package let current: VersionLog.Version?
+  package private(set) var current: VersionLog.Version?
   /// The keyspace's retained versions, the newest first.
   package let versions: [VersionLog.Version]
   /// The channel's latest moves, the newest first.
-  package let moves: [VersionLog.Move]
+  package private(set) var moves: [VersionLog.Move]
   package let index: LogIndex
-  package let rollout: BatchRollout?
+  package private(set) var rollout: BatchRollout?
   /// That of the whole keyspace.
   package let ledger: ReleaseLedger
   /// `true` spares a release the search for a deploy file.
@@ -30,6 +30,14 @@ package struct ChannelPosition: Sendable {
     lacksDeployFiles = log?.lacksDeployFiles ?? true
     holdsKeys = log?.kind == .plain
     current = versions.first { $0.tags.contains(channel.description) }
+  }
+
+  /// The position of another channel at the same moment.
+  package func sibling(_ other: VersionTag, with history: VersionLog.TagHistory) -> ChannelPosition {
+    var position: ChannelPosition = self
+    (position.channel, position.current) = (other, find(.tag(other)))
+    (position.moves, position.rollout) = (history.moves, history.rollout)
+    return position
   }
 
   package var version: UInt64? { current?.number }
@@ -150,6 +158,10 @@ package struct ChannelPosition: Sendable {
 
   /// A move back withdraws the version that it leaves, and the channel's earlier versions that it passes.
   func withdrawal(ofAny numbers: [UInt64]) -> VersionLog.Move? {
+    // `named` reads the tags of all versions, and `version log` asks about each version on each channel.
+    guard moves.contains(where: { move in numbers.contains { move.to < $0 && $0 <= move.from ?? 0 } }) else {
+      return nil
+    }
     let known = named.intersection(numbers)
     for move in moves {
       if known.contains(move.to) { return nil }

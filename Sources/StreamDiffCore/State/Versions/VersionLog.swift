@@ -91,6 +91,20 @@ public struct VersionLog: Hashable, Sendable {
     }
   }
 
+  /// The latest moves of a tag, the newest first, and its rollout.
+  package struct TagHistory: Hashable, Sendable {
+    /// The most that one answer has.
+    package static let maximumCount: Int = 1024
+
+    package let moves: [Move]
+    package let rollout: BatchRollout?
+
+    package init(moves: [Move], rollout: BatchRollout?) {
+      self.moves = moves
+      self.rollout = rollout
+    }
+  }
+
   /// The newest first. It is empty until the first push has finished.
   public package(set) var versions: [Version] = []
   public package(set) var kind = KeyspaceKind.plain
@@ -105,6 +119,8 @@ public struct VersionLog: Hashable, Sendable {
   package var moves: [Move] = []
   /// The rollout of the tag that the request has named.
   package var rollout: BatchRollout?
+  /// For the first of the further tags that the request has named.
+  package var otherTags: [TagHistory] = []
   /// Empty unless the request has named a tag and no version.
   package var ledger: ReleaseLedger = ReleaseLedger()
   /// Whether `stable` was ever removed. It may exist again.

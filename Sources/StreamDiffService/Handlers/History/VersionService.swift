@@ -62,7 +62,8 @@ struct VersionService: Sendable {
     do {
       try await reads.admit(read.call)
       let applied = replica.store.appliedIndex
-      if !request.countsFiles, !request.findsDeployFiles, let known = lastHistories.withLock({ $0[tag] }),
+      if !request.countsFiles, !request.findsDeployFiles, request.otherTags.isEmpty,
+        let known = lastHistories.withLock({ $0[tag] }),
         known.keyspace.name == read.name, known.index == applied
       {
         return try await Self.response(describe(known), to: request, known)
@@ -75,6 +76,9 @@ struct VersionService: Sendable {
       var log = try await describe(history)
       if request.countsFiles, log.kind == .directory {
         await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
+      }
+      if !request.otherTags.isEmpty {
+        log.otherTags = try await pool.run { try history.histories(of: request.otherTags, in: view) }
       }
       if request.findsDeployFiles {
         let key: [UInt8] = DirectoryKey.record(Array(DeployFile.name.utf8))

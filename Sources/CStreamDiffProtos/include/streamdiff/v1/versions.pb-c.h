@@ -20,6 +20,7 @@ typedef struct Streamdiff__V1__AmendRequest Streamdiff__V1__AmendRequest;
 typedef struct Streamdiff__V1__AmendResponse Streamdiff__V1__AmendResponse;
 typedef struct Streamdiff__V1__VersionRequest Streamdiff__V1__VersionRequest;
 typedef struct Streamdiff__V1__VersionLog Streamdiff__V1__VersionLog;
+typedef struct Streamdiff__V1__TagHistory Streamdiff__V1__TagHistory;
 typedef struct Streamdiff__V1__Lineage Streamdiff__V1__Lineage;
 typedef struct Streamdiff__V1__TagMove Streamdiff__V1__TagMove;
 typedef struct Streamdiff__V1__Version Streamdiff__V1__Version;
@@ -124,10 +125,15 @@ struct  Streamdiff__V1__VersionRequest
    * Log: fills VersionLog.lacks_deploy_files
    */
   protobuf_c_boolean find_deploy_files;
+  /*
+   * Log: fills VersionLog.other_tags
+   */
+  size_t n_other_tags;
+  char **other_tags;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0,NULL }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -179,10 +185,31 @@ struct  Streamdiff__V1__VersionLog
    * no retained version has the file .streamdiffdeploy; false if that is unknown
    */
   protobuf_c_boolean lacks_deploy_files;
+  /*
+   * For the first of the request's `other_tags`, in their order: at least one, at most 1,024, and about 1 MiB. Ask again for the
+   * rest. Servers up to 0.10.0, and reads of a snapshot, return none.
+   */
+  size_t n_other_tags;
+  Streamdiff__V1__TagHistory **other_tags;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, {0,NULL}, 0 }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, {0,NULL}, 0, 0,NULL }
+
+
+/*
+ * As the same fields of VersionLog, for another tag.
+ */
+struct  Streamdiff__V1__TagHistory
+{
+  ProtobufCMessage base;
+  size_t n_moves;
+  Streamdiff__V1__TagMove **moves;
+  Streamdiff__V1__BatchRollout *rollout;
+};
+#define STREAMDIFF__V1__TAG_HISTORY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tag_history__descriptor) \
+    , 0,NULL, NULL }
 
 
 /*
@@ -462,6 +489,25 @@ Streamdiff__V1__VersionLog *
 void   streamdiff__v1__version_log__free_unpacked
                      (Streamdiff__V1__VersionLog *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__TagHistory methods */
+void   streamdiff__v1__tag_history__init
+                     (Streamdiff__V1__TagHistory         *message);
+size_t streamdiff__v1__tag_history__get_packed_size
+                     (const Streamdiff__V1__TagHistory   *message);
+size_t streamdiff__v1__tag_history__pack
+                     (const Streamdiff__V1__TagHistory   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__tag_history__pack_to_buffer
+                     (const Streamdiff__V1__TagHistory   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__TagHistory *
+       streamdiff__v1__tag_history__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__tag_history__free_unpacked
+                     (Streamdiff__V1__TagHistory *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Lineage methods */
 void   streamdiff__v1__lineage__init
                      (Streamdiff__V1__Lineage         *message);
@@ -628,6 +674,9 @@ typedef void (*Streamdiff__V1__VersionRequest_Closure)
 typedef void (*Streamdiff__V1__VersionLog_Closure)
                  (const Streamdiff__V1__VersionLog *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__TagHistory_Closure)
+                 (const Streamdiff__V1__TagHistory *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Lineage_Closure)
                  (const Streamdiff__V1__Lineage *message,
                   void *closure_data);
@@ -773,6 +822,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__amend_request__descripto
 extern const ProtobufCMessageDescriptor streamdiff__v1__amend_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__tag_history__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor;
