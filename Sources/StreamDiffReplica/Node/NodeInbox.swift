@@ -57,8 +57,8 @@ final class NodeInbox: Sendable {
   }
 
   /// - Throws: `.overloaded` when too many wait, or why the inbox was closed.
-  func append(_ proposal: Proposal) throws(ReplicaError) {
-    let refusal: ReplicaError? = mailbox.add { content in
+  func append(_ proposal: Proposal, wakesNode: Bool = true) throws(ReplicaError) {
+    let refusal: ReplicaError? = mailbox.add(isWork: { wakesNode || !hasRoom($0) }) { content in
       if let closed = content.closed { return closed }
       guard hasRoom(content) else {
         return ReplicaError(

@@ -262,8 +262,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   /// Queues a command, or throws at once why it cannot. `completion` runs exactly once if this returns, and never if
   /// it throws. Commands of one caller are applied in the order of the calls.
+  /// - Parameter wakesLog: `false` lets the command wait for further ones, with which it shares a sync. Call `wake` after them.
   package func submit(
-    _ command: Command, at places: PlacedPieces? = nil, now: Duration,
+    _ command: Command, at places: PlacedPieces? = nil, wakesLog: Bool = true, now: Duration,
     completion: @escaping ProposalCompletion
   ) throws(ReplicaError) {
     do throws(ReplicaError) {
@@ -276,7 +277,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
         throw ReplicaError(
           .tooLarge, "a command of \(payload.count) bytes; the limit is \(Limits.commandBytes)")
       }
-      try inbox.append(Proposal(command: command, payload: payload, completion: completion).traced())
+      try inbox.append(
+        Proposal(command: command, payload: payload, completion: completion).traced(), wakesNode: wakesLog)
     } catch {
       status.counters.refusedProposals.add(1)
       throw error
@@ -299,7 +301,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   package var isFenced: Bool { links?.isFenced ?? false }
 
-  /// Has the node notice that `isFenced` has changed.
+  /// Has the node notice that `isFenced` has changed, or that commands wait.
   package func wake() { inbox.wake() }
 
   /// Takes what another member has found.

@@ -42,6 +42,9 @@ final class DraftWriter: Sendable {
     try await sink.apply(run, done: done)
   }
 
+  /// See `ReplicaSink.shareSync`.
+  func shareSync() { sink.shareSync() }
+
   /// See `ReplicaSink.flush`.
   func flush() async { await sink.flush() }
 

@@ -8,6 +8,8 @@ final class PatchedDraft: PatchDraft {
   private struct State {
     var operations: UInt64 = 0
     var runsInFlight: Int = 0
+    /// Whether the sink has yet to accept the last run.
+    var isAdding: Bool = false
     var failure: (any Error)?
   }
 
@@ -28,21 +30,26 @@ final class PatchedDraft: PatchDraft {
     return run
   }
 
+  /// The sink checks and queues the operations while the decoder goes on, so the next call reports their failure.
   func add(_ operations: EncodedOperations) async throws {
+    await state.wait { $0.isAdding ? nil : () }
     let earlier: UInt64 = try state.withLock { state in
       if let failure = state.failure { throw failure }
       state.runsInFlight += 1
+      state.isAdding = true
       defer { state.operations += UInt64(operations.count) }
       return state.operations
     }
     let run = OperationRun(firstOrdinal: lastOrdinal + earlier + 1, operations: operations)
-    do { try await writer.apply(run) { self.finished($0) } } catch {
-      finished(.failure(error))
-      throw error
+    Task {
+      writer.shareSync()
+      do { try await writer.apply(run) { self.finished($0) } } catch { finished(.failure(error)) }
+      state.update { $0.isAdding = false }
     }
   }
 
   func content() async throws -> LayeredSource.Base {
+    try await state.waitUnlessCancelled { $0.isAdding ? nil : () }
     await writer.flush()
     try await state.waitUnlessCancelled { $0.runsInFlight == 0 ? () : nil }
     if let failure = state.withLock({ $0.failure }) { throw failure }

@@ -79,6 +79,7 @@ extension Replica {
     for part in parts {
       range = range.upperBound..<range.upperBound + part.operations.bytes.count
       // The parts are small entries that write much. Queued together, they would all pass the check of the disk floor.
+      if range.lowerBound > 0 { self.parts.wake() }
       await proposal.waitForEntries()
       try await proposal.add(part, at: places?.part(range))
     }

@@ -11,13 +11,17 @@ extension Replica {
   }
 
   /// - Parameter places: what `place` has returned for the command's batch.
-  func submit(_ command: Command, at places: PlacedPieces?, completion: @escaping ProposalCompletion)
+  func submit(
+    _ command: Command, at places: PlacedPieces?, wakesLog: Bool = true,
+    completion: @escaping ProposalCompletion
+  )
     throws(ReplicaError)
   {
     if let stallRefusal { throw stallRefusal }
     let now = ContinuousClock.now
     let completion = counters.latencies?.timing(completion, since: now) ?? completion
-    try parts.submit(command, at: places, now: start.duration(to: now), completion: completion)
+    try parts.submit(
+      command, at: places, wakesLog: wakesLog, now: start.duration(to: now), completion: completion)
   }
 
   /// Queues a command as `submit` does, but waits for a leader, and while too many are queued.
@@ -25,13 +29,16 @@ extension Replica {
     try await submitWaiting(command, at: nil, completion: completion)
   }
 
-  func submitWaiting(_ command: Command, at places: PlacedPieces?, completion: @escaping ProposalCompletion)
+  func submitWaiting(
+    _ command: Command, at places: PlacedPieces?, wakesLog: Bool = true,
+    completion: @escaping ProposalCompletion
+  )
     async throws
   {
     try await requireLeadership()
     while true {
       do throws(ReplicaError) {
-        return try submit(command, at: places, completion: completion)
+        return try submit(command, at: places, wakesLog: wakesLog, completion: completion)
       } catch {
         guard error.code == .overloaded else { throw error }
         await waitForRoom()

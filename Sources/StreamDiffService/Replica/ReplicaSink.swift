@@ -17,22 +17,8 @@ public final class ReplicaSink: SyncSink {
   /// A distant quorum needs more. Only proposed commands raise the limit, so the `BulkWindow` bounds the excess of all sessions.
   private func commandLimit(_ state: State) -> Int {
     let forDistance = (replica.bulk?.window.bytesForDistance ?? 0) / Self.commandBytes
-    return (placesPieces ? 8 : 4) + min(forDistance, state.commandsInFlight - state.gathered.count)
-  }
-
-  private struct Run: Sendable {
-    let operations: OperationRun
-    let done: Done
-    /// `nil` unless the run may wait for further ones.
-    let arrival: BatchFill.Arrival?
-    var bytes: Int { operations.operations.bytes.count }
-  }
-
-  /// The runs of one command.
-  private struct Gathered: Sendable {
-    let runs: [Run]
-    /// Writes their pieces to a pack; `nil` without packs.
-    var placing: Task<(OperationBatch, PlacedPieces?), Never>?
+    return (state.sharesSyncs || state.openSync != nil ? BatchFill.sharingCommands + 1 : placesPieces ? 8 : 4)
+      + min(forDistance, state.commandsInFlight - state.gathered.count)
   }
 
   private struct State {
@@ -59,6 +45,9 @@ public final class ReplicaSink: SyncSink {
     var flushedRuns: Int = 0
     /// When the next timer looks at the waiting runs.
     var wakeTime: Duration?
+    /// The sync that further commands still join. Its commands stay in `gathered` until it is `nil`.
+    var openSync: SharedSync?
+    var sharesSyncs: Bool = false
   }
 
   private let replica: Replica
@@ -155,8 +144,9 @@ public final class ReplicaSink: SyncSink {
     patches.patcher?.noteRun(from: run.firstOrdinal)
     try state.withLock { state in
       if let failure = state.failure { throw failure }
-      let arrival = state.fillsBatches ? BatchFill.Arrival(of: run.operations, at: .uptime) : nil
-      state.waiting.append(Run(operations: run, done: done, arrival: arrival))
+      let arrival =
+        state.fillsBatches && !state.sharesSyncs ? BatchFill.Arrival(of: run.operations, at: .uptime) : nil
+      state.waiting.append(Run(operations: run, done: done, arrival: arrival, sharesSync: state.sharesSyncs))
       if run.endsPatch { state.flushedRuns = state.waiting.count }
       state.acceptedBytes += run.operations.bytes.count
     }
@@ -173,9 +163,16 @@ public final class ReplicaSink: SyncSink {
     options.willAwaitSink = { [self] in await flush() }
   }
 
+  /// Lets the next commands of a draft wait for each other, as `BatchFill` decides, so that one sync of the pack and one of the
+  /// log serve them all. Call it before each run whose result nobody awaits.
+  func shareSync() {
+    let shares: Bool = placesPieces && replica.mayShareSyncs
+    state.withLock { $0.sharesSyncs = shares }
+  }
+
   /// Ends the wait of all runs so far.
   func flush() async {
-    state.withLock { $0.flushedRuns = $0.waiting.count }
+    state.withLock { ($0.flushedRuns, $0.sharesSyncs) = ($0.waiting.count, false) }
     await proposeWaiting()
   }
 
@@ -246,31 +243,44 @@ public final class ReplicaSink: SyncSink {
 
   /// Proposes waiting runs, as far as the commands in flight allow: one command at a time, in order.
   private func proposeWaiting() async {
-    while let next = nextCommand() {
-      let runs: [Run] = next.runs
-      let bytes = runs.reduce(0) { $0 + $1.bytes }
-      do {
-        let (batch, places) = await next.placing?.value ?? (batch(of: runs), nil)
-        let isDraft = state.withLock { $0.writesDraft }
-        let proposal = BulkProposal(on: replica, patcher: patches.patcher) {
-          [self] part, places, completion in
-          if let failure = state.withLock({ $0.failure }) { throw failure }
-          if isAbandoned.current?() == true { throw CancellationError() }
-          if isDraft {
-            return try await replica.submitWaiting(.draft(part), at: places, completion: completion)
-          }
-          try await marker.submit(.operations(part), at: places, fence: part.fence, completion: completion)
-        }
-        if isDraft {
-          try await replica.add(draft: batch, at: places, to: proposal)
-        } else {
-          try await proposal.add(batch, at: places)
-        }
-        proposal.finish { self.finished(runs, bytes: bytes, $0) }
-      } catch {
-        settle(runs, bytes: bytes, .failure(error))
+    while let commands = nextCommands() {
+      let shared: SharedSync? = commands[0].shared
+      var isSynced: Bool = true
+      if let shared {
+        for command in commands { _ = await command.placing?.value }
+        isSynced = await replica.complete(shared)
       }
+      for command in commands { await propose(command, usesPlaces: isSynced) }
+      if shared != nil { replica.parts.wake() }
       state.update { $0.isProposing = false }
+    }
+  }
+
+  private func propose(_ command: Gathered, usesPlaces: Bool) async {
+    let runs: [Run] = command.runs
+    let bytes: Int = command.bytes
+    do {
+      let (batch, written) = await command.placing?.value ?? (batch(of: runs), nil)
+      let places: PlacedPieces? = usesPlaces ? written : nil
+      let isDraft = state.withLock { $0.writesDraft }
+      let proposal = BulkProposal(on: replica, patcher: patches.patcher) {
+        [self, isAlone = command.shared == nil] part, places, completion in
+        if let failure = state.withLock({ $0.failure }) { throw failure }
+        if isAbandoned.current?() == true { throw CancellationError() }
+        if isDraft {
+          return try await replica.submitWaiting(
+            .draft(part), at: places, wakesLog: isAlone, completion: completion)
+        }
+        try await marker.submit(.operations(part), at: places, fence: part.fence, completion: completion)
+      }
+      if isDraft {
+        try await replica.add(draft: batch, at: places, to: proposal)
+      } else {
+        try await proposal.add(batch, at: places)
+      }
+      proposal.finish { self.finished(runs, bytes: bytes, $0) }
+    } catch {
+      settle(runs, bytes: bytes, .failure(error))
     }
   }
 
@@ -286,20 +296,44 @@ public final class ReplicaSink: SyncSink {
   /// Starts to write the pieces of all commands that may be in flight.
   private func startPlacing(_ state: inout State) {
     while let runs = gather(&state) {
-      let placing = replica.startPlacing(bytes: runs.reduce(0) { $0 + $1.bytes }) { self.batch(of: runs) }
-      state.gathered.append(Gathered(runs: runs, placing: placing))
+      state.openSync = runs[0].sharesSync ? state.openSync ?? makeSync() : nil
+      var command: Gathered = Gathered(runs: runs, shared: state.openSync)
+      command.placing = replica.startPlacing(bytes: command.bytes, shared: command.shared) {
+        self.batch(of: runs)
+      }
+      state.gathered.append(command)
+      if BatchFill.fillsSync(state.gathered.filter { $0.shared === command.shared }.map(\.bytes)) {
+        state.openSync = nil
+      }
     }
+    if !state.sharesSyncs, state.waiting.isEmpty { state.openSync = nil }
   }
 
-  /// - Returns: the first command, unless another caller is proposing.
-  private func nextCommand() -> Gathered? {
+  /// Starts a timer, which closes the sync if no further commands fill it.
+  private func makeSync() -> SharedSync {
+    let shared: SharedSync = SharedSync()
+    Task { [weak self, weak shared] in
+      try? await Task.sleep(for: BatchFill.sharingTimeout)
+      guard let self, let shared else { return }
+      state.withLock { if $0.openSync === shared { $0.openSync = nil } }
+      placeWaiting()
+    }
+    return shared
+  }
+
+  /// - Returns: the first command and those that share its sync, unless another caller is proposing.
+  private func nextCommands() -> [Gathered]? {
     state.withLock { state in
       if placesPieces { startPlacing(&state) }
-      guard !state.isProposing,
+      guard !state.isProposing, state.openSync == nil || state.gathered.first?.shared !== state.openSync,
         let next = state.gathered.popFirst() ?? gather(&state).map({ Gathered(runs: $0) })
       else { return nil }
       state.isProposing = true
-      return next
+      var commands: [Gathered] = [next]
+      while let shared = next.shared, state.gathered.first?.shared === shared {
+        commands.append(state.gathered.removeFirst())
+      }
+      return commands
     }
   }
 

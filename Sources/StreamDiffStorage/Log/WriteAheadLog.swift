@@ -61,6 +61,8 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   private var buffer: RecordBuffer
   private(set) var pending: [LogEntry] = []
   private var pendingBytes = 0
+  /// The part of `pendingBytes` that the record leaves to packs, or a little less.
+  private var placedBytes: Int = 0
   private var pendingTruncation: (from: LogIndex, previousTerm: Term)?
   private(set) var failure: StorageError?
   let reader = RecordReader()
@@ -153,10 +155,19 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
           "entry of \(entry.encoded.count) bytes, a record takes \(itemLimit - fixed - RecordItem.entryHeadBytes)"
         )
       }
-      if pendingBytes + bytes + fixed > itemLimit { try sync() }
+      // A reader loads the pieces of a whole record, so they have a limit too.
+      let (total, placed): (Int, Int) = (pendingBytes + bytes + fixed, placedBytes(of: entry))
+      if total - placedBytes - placed > itemLimit || total > max(itemLimit, segmentBytes / 4) { try sync() }
       pending.append(entry)
       pendingBytes += bytes
+      placedBytes += placed
     }
+  }
+
+  /// A place takes less than a 32nd of the size of its piece.
+  private func placedBytes(of entry: LogEntry) -> Int {
+    guard let places = entry.encoded.places, packs.holds(places) else { return 0 }
+    return places.valueBytes / 32 * 31
   }
 
   /// Replaces the hard state. Term and vote are durable after `sync`. Save a new term before entries of that term.
@@ -187,6 +198,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       pendingTruncation = (index, previousTerm)
     }
     pendingBytes = pending.reduce(0) { $0 + RecordItem.entryHeadBytes + $1.encoded.count }
+    placedBytes = pending.reduce(0) { $0 + placedBytes(of: $1) }
   }
 
   /// Makes all collected changes durable, with one write and one sync for each record of at most 4 MiB. Has no effect
@@ -204,11 +216,12 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   }
 
   /// Drops the segments that hold only entries up to `index`. Call it when the effects of these entries are durable in
-  /// the state. The files become spares. Has no effect between a truncation and the next `sync`.
+  /// the state. The files become spares. Has no effect while a truncation or an entry with places waits for `sync`.
   public func drop(through index: LogIndex) throws(StorageError) {
     try checkUsable()
     // A crash would bring the truncated entries back, and a segment that holds the first of them must not be missing.
-    guard pendingTruncation == nil else { return }
+    // And pending entries that fit a record only without their pieces must keep their packs.
+    guard pendingTruncation == nil, placedBytes == 0 else { return }
     while segments.count > 1, let oldest = segments.first {
       guard map.canDrop(oldest.generation, through: index) else { return }
       do {
@@ -329,7 +342,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       pieces.add(bytes: places.valueBytes, in: places.pack, at: extent, of: segment.generation)
     }
     pending.removeAll(keepingCapacity: true)
-    (pendingBytes, pendingTruncation, durable.hardState) = (0, nil, state)
+    (pendingBytes, placedBytes, pendingTruncation, durable.hardState) = (0, 0, nil, state)
   }
 
   private var active: SegmentFile { segments[segments.count - 1] }

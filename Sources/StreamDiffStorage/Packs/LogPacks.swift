@@ -27,20 +27,31 @@ package final class LogPacks: Sendable {
   /// Whether operations of this size can have enough pieces for `place`.
   package func mayPlace(bytes: Int) -> Bool { bytes >= minimumAppend }
 
-  /// Writes the pieces of a batch to a pack, and syncs it. Blocks.
+  /// Writes the pieces of a batch to a pack, and syncs it unless `shared` does that later. Blocks.
   /// - Returns: `nil` if they are too few to repay the sync, or the pack cannot be written. The log then stores the whole entry.
-  package func place(_ batch: OperationBatch) -> PlacedPieces? {
+  package func place(_ batch: OperationBatch, shared: SharedSync? = nil) -> PlacedPieces? {
     guard batch.kind == .directory else { return nil }
     let pieces: [PieceTable.Piece] = PackPolicy.packed(in: batch.operations)
     guard mayPlace(bytes: pieces.reduce(0) { $0 + $1.put.value.count }) else { return nil }
     let gathered: GatheredPieces = GatheredPieces(pieces, of: batch.operations.bytes)
-    guard let start = gathered.withParts({ append($0) }) else { return nil }
+    guard let start = gathered.withParts({ append($0, shared) }) else { return nil }
     let placed: [PlacedPieces.Piece] = zip(pieces, gathered.places).map { piece, place in
       .init(
         value: piece.put.value, offset: start.offset + place.offset, length: place.length,
         checksum: place.checksum)
     }
     return PlacedPieces(placed, in: start.pack, of: owner, operationBytes: batch.operations.bytes.count)
+  }
+
+  /// Syncs the pieces that were placed with `shared`. Blocks.
+  /// - Returns: `false` if they may be lost. The log then has to store their entries whole.
+  package func complete(_ shared: SharedSync) -> Bool {
+    do { try shared.sync() } catch {
+      writeFailure.withLock { $0 = error }
+      end()
+      return false
+    }
+    return true
   }
 
   /// Why pieces have gone to the log instead of a pack since the last call.
@@ -65,8 +76,10 @@ package final class LogPacks: Sendable {
     for pack in unnamed where pack != current { try? files.remove(pack) }
   }
 
-  private func append(_ parts: [UnsafeRawBufferPointer]) -> PackWriter.Start? {
-    do { return try writer.append(gathering: parts) } catch { writeFailure.withLock { $0 = error } }
+  private func append(_ parts: [UnsafeRawBufferPointer], _ shared: SharedSync?) -> PackWriter.Start? {
+    do { return try writer.append(gathering: parts, shared: shared) } catch {
+      writeFailure.withLock { $0 = error }
+    }
     return nil
   }
 }

@@ -125,8 +125,13 @@ final class PackFiles: Sendable {
     _ = try fileSystem.open(path, .replace(.packCreate))
   }
 
-  /// Writes to a pack, and syncs it.
-  func write(_ parts: [UnsafeRawBufferPointer], at offset: UInt64, to path: String) throws(StorageError) {
+  /// Writes to a pack, and syncs it unless `shared` does that later.
+  func write(_ parts: [UnsafeRawBufferPointer], at offset: UInt64, to path: String, shared: SharedSync? = nil)
+    throws(StorageError)
+  {
+    if let shared {
+      return try shared.file(at: path, on: fileSystem).write(gathering: parts, at: offset, .packWrite)
+    }
     // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
     let file: any File = try fileSystem.open(path, .write)
     try file.write(gathering: parts, at: offset, .packWrite)

@@ -35,7 +35,9 @@ final class PackWriter: Sendable {
     try bytes.withBytes { (bytes) throws(StorageError) in try append(gathering: [bytes]) }
   }
 
-  func append(gathering parts: [UnsafeRawBufferPointer]) throws(StorageError) -> Start {
+  func append(gathering parts: [UnsafeRawBufferPointer], shared: SharedSync? = nil) throws(StorageError)
+    -> Start
+  {
     let count: Int = parts.reduce(0) { $0 + $1.count }
     let space: DiskSpace = try files.fileSystem.space(at: files.directory)
     guard space.total == 0 || space.available >= reserve + UInt64(count) else {
@@ -43,7 +45,7 @@ final class PackWriter: Sendable {
     }
     let start: Start = try claim(count)
     do throws(StorageError) {
-      try files.write(parts, at: UInt64(start.offset), to: files.path(of: start.pack))
+      try files.write(parts, at: UInt64(start.offset), to: files.path(of: start.pack), shared: shared)
     } catch {
       next.withLock { if $0?.pack == start.pack { $0 = nil } }
       throw error

@@ -87,6 +87,44 @@ struct LogPackTests {
     #expect(try all(of: open()) == [entry] && packs.isEmpty)
   }
 
+  @Test("many entries share one sync of their pack and one of the log, although they exceed a record")
+  func sharedSync() throws {
+    func open() throws -> WriteAheadLog {
+      try WriteAheadLog(opening: "wal", fileSystem: disk, segmentBytes: 32 << 20, preparesSpares: false)
+    }
+    let (log, shared) = (try open(), SharedSync())
+    let earlier = disk.calls.count
+    var random = SeededRandom(seed: 1)
+    let value = random.bytes(900_000)
+    let entries: [LogEntry] = try (1...6).map { number in
+      let operations = try EncodedOperations([Operation(key: pieceKey(number), change: .put(value: value))])
+      let batch = OperationBatch(keyspace: .default, kind: .directory, operations: operations)
+      let places = try #require(log.packs.place(batch, shared: shared))
+      return LogEntry(
+        index: LogIndex(UInt64(number)), term: Term(1),
+        encoded: Command.operations(batch).encodeSharing().with(places))
+    }
+    #expect(log.packs.complete(shared))
+    try log.append(entries)
+    try log.sync()
+    let calls = disk.calls.dropFirst(earlier)
+    #expect(calls.count { $0 == .sync(.packData) } == packs.count)
+    #expect(calls.count { $0 == .sync(.logRecord) } == 1)
+    disk.losePower()
+    let isEqual = try all(of: open()) == entries
+    #expect(isEqual)
+  }
+
+  @Test("a shared sync that fails is reported, and its pack takes nothing more")
+  func failedSharedSync() throws {
+    let (log, shared) = (try open(), SharedSync())
+    let lost = try #require(log.packs.place(try batch(1), shared: shared))
+    disk.fail(.sync(.packData))
+    #expect(!log.packs.complete(shared) && log.packs.takeWriteFailure() != nil)
+    let next = try #require(log.packs.place(try batch(2), shared: SharedSync()))
+    #expect(next.pack != lost.pack)
+  }
+
   @Test("a damaged pack fails the reads that need it, and the check names the entry")
   func damage() throws {
     let entries = try fill(open(), 1...3)

@@ -1,6 +1,7 @@
 """A server decodes a patch into its draft while it arrives. It writes each byte once, and shows only whole versions."""
 
 import contextlib
+import errno
 import os
 import random
 import shutil
@@ -8,13 +9,16 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from file_trees import read_tree
+from idle_processes import wait_until_idle
 from local_files import write_tree
 from loop_disk import CannotMountError, LoopDisk
+from mishaps import weights
 from model_releases import CHANGED_BYTES, MODEL_BYTES, WrongLastFrame, pack_bytes, push, push_arguments, release
 from process_usage import usage
 from proxy_faults import Hold
-from streamdiff_tools import Server, run, status, wait_until
+from streamdiff_tools import Server, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 
@@ -56,6 +60,56 @@ def test_an_update_is_written_once_and_before_its_last_frame(server, tmp_path):
     # Pieces have 9 kB on average.
     assert 0 < status(server)["counters"]["state_lookups"] - lookups <= 2 * MODEL_BYTES / 9000
     assert_newest(server, tmp_path, 2)
+
+
+@pytest.mark.alone
+def test_a_large_update_takes_few_syncs(tmp_path):
+    """It has as many new pieces as an update of NumPy. A busy machine adds syncs, because commands time out."""
+    trace = tmp_path / "syncs"
+    tracer = ["strace", "-f", "--seccomp-bpf", "-y", "-e", "trace=fsync,fdatasync,syncfs", "-o", str(trace)]
+    old, new = (write_tree(tmp_path / f"v{step}", {"lib": weights(1, 33_000_000, step, 1000)}) for step in (0, 1))
+    with Server(tmp_path / "data", prefix=tracer) as server:
+        run("push", old, "--atomic", server=server)
+        wait_until_idle(server.pid)
+        earlier = len(trace.read_text())
+        assert run_json("push", new, "--atomic", "--base", old, server=server)["patched"]
+        syncs = [line for line in trace.read_text()[earlier:].splitlines() if "sync(" in line or "syncfs(" in line]
+        assert 4 <= len(syncs) <= 16, "\n".join(syncs)
+        server.kill()
+    with Server(tmp_path / "data") as server:
+        run("verify", new, server=server)
+        run("verify", "--deep", server=server)
+
+
+def test_pieces_whose_shared_sync_fails_go_to_the_log(tmp_path):
+    switch, calls = tmp_path / "broken", tmp_path / "calls"
+    settings = {"CALL": "fdatasync", "PATH": ".pack", "ERRNO": errno.EIO, "TIMES": 0, "WHILE": switch, "LOG": calls}
+    environment = {"LD_PRELOAD": shim(tmp_path)} | {f"BREAK_{name}": value for name, value in settings.items()}
+    with Server(tmp_path / "data", environment=environment) as server:
+        push(tmp_path, 0, server)
+        sizes = {pack: pack.stat().st_size for pack in server.data_dir.glob("wal/*.pack")}
+        switch.touch()
+        assert push(tmp_path, 1, server)["patched"] and "failed" in calls.read_text()
+        server.kill()
+    # The disk has lost what it could not sync.
+    for pack in server.data_dir.glob("wal/*.pack"):
+        os.truncate(pack, sizes.get(pack, 0))
+    with Server(tmp_path / "data") as server:
+        assert_newest(server, tmp_path, 1)
+
+
+@pytest.mark.exhaustive
+def test_a_power_cut_after_a_patch(tmp_path):
+    try:
+        disk = LoopDisk(tmp_path, "ext4", mebibytes=1000)
+    except CannotMountError:
+        pytest.skip("needs the right to mount a file system")
+    with disk, Server(disk.path / "data") as server:
+        push(tmp_path, 0, server)
+        assert push(tmp_path, 1, server)["patched"]
+        image = disk.cut_power()
+    with disk.reboot(image) as place, Server(place / "data") as server:
+        assert_newest(server, tmp_path, 1)
 
 
 @pytest.mark.main_rows("40")

@@ -33,6 +33,15 @@ package enum BatchFill {
   private static let gapsInPause: Int = 3
   private static let shortestPause: Duration = .milliseconds(5)
 
+  /// The most commands that share a sync, and how long the first of them waits. A broken connection loses their work.
+  package static let sharingCommands: Int = 11
+  package static let sharingTimeout: Duration = .seconds(2)
+
+  /// Whether commands of these sizes are enough for one sync. They stay in memory until they are applied.
+  package static func fillsSync(_ commandBytes: [Int]) -> Bool {
+    commandBytes.count >= sharingCommands || commandBytes.reduce(0, +) >= 9 << 20
+  }
+
   /// When to write the waiting operations, unless more arrive first. The time may have passed.
   /// - Parameter writtenBytes: those of the session's earlier batches. The first batches are small, because the sender's
   ///   controller starts from their acknowledgements.
