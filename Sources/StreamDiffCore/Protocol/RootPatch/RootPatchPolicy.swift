@@ -29,8 +29,13 @@ package struct RootPatchPolicy: Hashable, Sendable {
     min(patchBytes, max(isFirstCopy ? 0 : Self.smallBytes, header.putBytes / 4 * 3))
   }
 
+  /// Whether a patch of frames like this one might not pay.
+  package func isFruitless(_ frame: RootPatchProgress) -> Bool {
+    isFirstCopy ? frame.output > frame.content / 4 * 3 : frame.savesLittle
+  }
+
   /// Whether to estimate the whole patch from samples before the encoding continues.
-  /// - Parameter fruitless: the content of the frames so far in which the base saved little.
+  /// - Parameter fruitless: the content of the fruitless frames so far.
   package func needsEstimate(_ header: RootPatchHeader, fruitless: Int) -> Bool {
     fruitless >= Self.fruitlessBytes && header.putBytes > 2 * Self.smallBytes
   }

@@ -5,6 +5,7 @@ import StreamDiffCore
 /// Finding them reads both contents' records, and a directory hashes each key for that. A caller that needs them several
 /// times therefore uses `recorded`.
 package struct ChangeList: Sendable {
+  typealias Change = (key: [UInt8], old: DigestRecord?, new: DigestRecord?)
   typealias Visit = (_ key: [UInt8], _ old: DigestRecord?, _ new: DigestRecord?) throws -> Void
 
   /// Some consecutive changes: `key | old | new`, where each side is 0, or `1 | digest | size u32`.
@@ -18,7 +19,7 @@ package struct ChangeList: Sendable {
   let base: any SyncSource
   let target: any SyncSource
   /// Ascending, and cover all changes.
-  let ranges: [KeyRange]
+  private let ranges: [KeyRange]
   /// Whether this program has scanned both contents. Their files then have the pieces and pages that a decoder derives, so
   /// the encoder need not check that. An export or a keyspace may come from another client.
   let hasOwnLayout: Bool
@@ -96,17 +97,25 @@ package struct ChangeList: Sendable {
     }
   }
 
+  func forEachPage(of count: Int, _ visit: ([Change]) throws -> Void) throws {
+    var page: [Change] = []
+    try forEach { key, old, new in
+      page.append((key, old, new))
+      if page.count == count { try visit(exchange(&page, with: [])) }
+    }
+    if !page.isEmpty { try visit(page) }
+  }
+
   /// Visits the operations that a comparison of the two contents would plan, some at a time.
   func forEachBatch(_ visit: ([PlannedOperation]) throws -> Void) throws {
-    var batch: [PlannedOperation] = []
-    try forEach { key, old, new in
-      batch.append(
-        PlannedOperation(
-          key: key, change: new.map { .put(valueBytes: $0.valueBytes) } ?? .delete,
-          expectation: old.map { .digest($0.digest) } ?? .absent))
-      if batch.count == SyncLimits.recordsPerRead { try visit(exchange(&batch, with: [])) }
+    try forEachPage(of: SyncLimits.recordsPerRead) { page in
+      try visit(
+        page.map { key, old, new in
+          PlannedOperation(
+            key: key, change: new.map { .put(valueBytes: $0.valueBytes) } ?? .delete,
+            expectation: old.map { .digest($0.digest) } ?? .absent)
+        })
     }
-    if !batch.isEmpty { try visit(batch) }
   }
 
   private static var damage: FileError { FileError(.malformed, "a temporary list of changes is damaged") }

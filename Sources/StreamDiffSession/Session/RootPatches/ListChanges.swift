@@ -2,26 +2,12 @@ import StreamDiffCore
 
 /// Sums up the entries that a change of one file adds and removes. If the sums from the two lists equal those from the two
 /// contents, a decoder derives the right changes from the lists. The work follows the change: kept pieces are not hashed.
-struct ListChanges: Equatable {
+struct ListChanges: Hashable {
   private var added: RootPatchTotals = RootPatchTotals()
   private var removed: RootPatchTotals = RootPatchTotals()
 
-  /// Reads the differences under a file's record key.
-  /// - Parameter ranges: ascending, and cover all differences.
-  init(under key: [UInt8], from old: RootPatchContent, to new: RootPatchContent, in ranges: [KeyRange]) throws
-  {
-    let whole = KeyRange(under: key)
-    let first = ranges.partitioningIndex { $0.upper.map { KeyOrder.precedes(key, $0) } ?? true }
-    let own = ranges[first...].prefix { range in
-      whole.upper.map { KeyOrder.precedes(range.lower, $0) } ?? true
-    }
-    .map { range in
-      KeyRange(
-        from: KeyOrder.precedes(range.lower, key) ? key : range.lower,
-        to: [range.upper, whole.upper].compactMap(\.self).min { KeyOrder.precedes($0, $1) })
-    }
-    try new.forEachDifference(from: old, in: own) { note($0, from: $1, to: $2) }
-  }
+  /// Valid within this process. A collision only makes the decoder refuse the patch, because it checks all changes.
+  var checksum: Int32 { Int32(truncatingIfNeeded: hashValue) }
 
   init() {}
 

@@ -12,6 +12,8 @@ package struct RootPatchContent: Sendable {
   let limits: PieceListLimits
   private var files: [[UInt8]: FileList] = [:]
   private var cachedPieces = 0
+  /// The result of the last `readAhead`, with `nil` for an absent key.
+  private var values: [[UInt8]: [UInt8]?] = [:]
   /// The last prefix, and the place of each value in it. The prefixes of consecutive frames overlap by up to a half.
   private var recent: (prefix: [UInt8], places: [[UInt8]: Range<Int>]) = ([], [:])
 
@@ -38,6 +40,7 @@ package struct RootPatchContent: Sendable {
     var copy = self
     (copy.files, copy.cachedPieces) = ([:], 0)
     copy.recent = ([], [:])
+    copy.values = [:]
     return copy
   }
 
@@ -55,8 +58,19 @@ package struct RootPatchContent: Sendable {
     }
   }
 
+  /// Prepares `value(of:)` for some keys with one read. A store that is larger than its cache reads a block for each call.
+  /// - Parameter entries: at most `keysPerRead` ascending keys, each with its record unless it is absent.
+  mutating func readAhead(_ entries: [(key: [UInt8], record: DigestRecord?)]) throws {
+    var values: [[UInt8]: [UInt8]?] = [:]
+    for entry in entries where entry.record == nil { values[entry.key] = .some(nil) }
+    let keys = entries.filter { $0.record?.valueBytes ?? .max <= FastCDC.maximum }.map(\.key)
+    if !keys.isEmpty { try readValues(keys) { values[keys[$0]] = $1.withUnsafeBytes { Array($0) } } }
+    self.values = values
+  }
+
   /// - Returns: `nil` if the key is absent.
   package func value(of key: [UInt8]) throws -> [UInt8]? {
+    if let known = values[key] { return known }
     guard try !records(in: KeyRange(from: key, to: key + [0]), limit: 1).isEmpty else { return nil }
     var bytes: [UInt8] = []
     try readValues([key]) { _, value in bytes = value.withUnsafeBytes { Array($0) } }

@@ -18,8 +18,6 @@ package struct RootPatchEncoder {
   /// A long list of another file serves as a source if it has at most this many pieces for each one of the new file.
   /// Indexing it for every small file would take too long.
   private static let longSourceRatio = 64
-  /// The files whose changes the first pass sums up, in about 5 MiB. Those of further files are read again.
-  private static let summedFiles: Int = 16 << 10
 
   /// Decides the usual level of each frame, unless a call names one.
   package var effort: @Sendable () -> PatchEffort = { .thorough }
@@ -39,8 +37,8 @@ package struct RootPatchEncoder {
   private let omitted: Set<[UInt8]>
   private let files: ChangedFiles
   private let repeats: RepeatedPieces?
-  /// By record key.
-  private let summed: [[UInt8]: ListChanges]
+  /// The `ListChanges.checksum` of each path with a new record, in key order. Empty if this program has cut both contents.
+  private let checksums: [Int32]
   private let search: BaseSearch?
 
   /// Compares the contents, without reading values.
@@ -71,17 +69,20 @@ package struct RootPatchEncoder {
     var files = ChangedFiles(
       memory: SessionLimits.pulledChangesBytes,
       sampledBeyond: limits.short + limits.short / PieceList.minimumPageItems + 1)
-    var summed: [(key: [UInt8], changes: ListChanges)] = []
+    var checksums: [Int32] = []
+    var file: (key: [UInt8], changes: ListChanges) = ([], ListChanges())
     try changes.forEach { key, before, record in
       guard !omitted.hasPath(of: key) else { return }
       sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
       guard kind == .directory else { return }
-      if !changes.hasOwnLayout, DirectoryKey.isRecord(key), record != nil, summed.count < Self.summedFiles {
-        summed.append((key, ListChanges()))
+      if !changes.hasOwnLayout, DirectoryKey.isRecord(key), record != nil {
+        file = (key, ListChanges())
+        checksums.append(0)
       }
-      if let last = summed.indices.last, key.starts(with: summed[last].key) {
-        summed[last].changes.note(key, from: before, to: record)
+      if !checksums.isEmpty, key.starts(with: file.key) {
+        file.changes.note(key, from: before, to: record)
+        checksums[checksums.count - 1] = file.changes.checksum
       }
       let change = record.map { PlannedOperation.Change.put(valueBytes: $0.valueBytes) } ?? .delete
       let operation = PlannedOperation(key: key, change: change, expectation: .any)
@@ -90,7 +91,7 @@ package struct RootPatchEncoder {
     }
     self.files = files
     self.repeats = repeats.areSignificant(in: totals.putBytes) ? repeats : nil
-    self.summed = Dictionary(summed) { first, _ in first }
+    self.checksums = checksums
     self.sample = sample
     search =
       searches && kind == .directory
@@ -127,11 +128,11 @@ package struct RootPatchEncoder {
     return spool.finish(header, sample: sample)
   }
 
-  /// - Parameter fruitless: the content so far for which the base has saved little; `nil` once the estimate has been made.
+  /// - Parameter fruitless: the content of the fruitless frames so far; `nil` once the estimate has been made.
   private func mayPay(after frame: RootPatchProgress, fruitless: inout Int?, _ policy: RootPatchPolicy) throws
     -> Bool
   {
-    if frame.savesLittle { fruitless? += frame.content }
+    if policy.isFruitless(frame) { fruitless? += frame.content }
     guard let content = fruitless, policy.needsEstimate(header, fruitless: content) else { return true }
     fruitless = nil
     return policy.isWorthContinuing(header, estimate: try estimate())
@@ -181,46 +182,52 @@ package struct RootPatchEncoder {
   }
 
   private func encode(into builder: inout RootPatchBuilder) throws {
-    var files = files
+    var (files, new, checksums) = (files, new, checksums[...])
     // The last prefix of each length that was examined, and whether its steps cover all keys under it.
     var examined: [(prefix: [UInt8], isCovered: Bool)] = [([], false), ([], false)]
-    try changes.forEach { key, before, after in
-      guard !omitted.hasPath(of: key) else { return }
-      if header.kind == .directory, let end = key.firstIndex(of: 0) {
-        // First the whole path, then its pages or its pieces.
-        for depth in 0...1 where end + depth < key.count {
-          let prefix = key[...(end + depth)]
-          if examined[depth].prefix[...] != prefix {
-            examined[depth] = (Array(prefix), try cover(Array(prefix), &files, &builder))
-          }
-          if examined[depth].isCovered { return }
-        }
+    func isCovered(_ key: [UInt8], isDeleted: Bool) throws -> Bool {
+      guard header.kind == .directory, let end = key.firstIndex(of: 0) else { return false }
+      if !isDeleted, DirectoryKey.isRecord(key) {
+        let list = try FileList(key, in: new)
+        let checksum = checksums.popFirst()
+        let encoder = try list.flatMap { try listEncoder(for: $0, checksum, &files, base: &builder.base) }
+        try encoder?.encode(into: &builder)
+        examined[0] = (key, encoder != nil)
       }
-      if let after { try builder.put(after, replacing: before) } else { try builder.add(.delete(key: key)) }
+      // First the whole path, then its pages or its pieces.
+      for depth in 0...1 where end + depth < key.count {
+        if examined[depth].prefix[...] != key[...(end + depth)] {
+          let prefix = Array(key[...(end + depth)])
+          let isEmpty = try isDeleted && new.records(in: KeyRange(under: prefix), limit: 1).isEmpty
+          if isEmpty { try builder.add(.deleteAll(prefix: prefix)) }
+          examined[depth] = (prefix, isEmpty)
+        }
+        if examined[depth].isCovered { return true }
+      }
+      return false
+    }
+    try changes.forEachPage(of: RootPatchContent.keysPerRead) { page in
+      let page = page.filter { !omitted.hasPath(of: $0.key) }
+      let records = page.filter {
+        header.kind == .directory && $0.new != nil && DirectoryKey.isRecord($0.key)
+      }
+      try new.readAhead(records.map { ($0.key, $0.new) })
+      try builder.base.readAhead(records.map { ($0.key, $0.old) })
+      for (key, before, after) in page where try !isCovered(key, isDeleted: after == nil) {
+        if let after { try builder.put(after, replacing: before) } else { try builder.add(.delete(key: key)) }
+      }
     }
     try builder.endFrame(isLast: true)
   }
 
-  /// Describes all changes under a prefix at once, if they delete everything or leave a file with the usual layout.
-  private func cover(_ prefix: [UInt8], _ files: inout ChangedFiles, _ builder: inout RootPatchBuilder) throws
-    -> Bool
-  {
-    guard try !new.records(in: KeyRange(under: prefix), limit: 1).isEmpty else {
-      try builder.add(.deleteAll(prefix: prefix))
-      return true
-    }
-    guard let encoder = try listEncoder(for: prefix, &files, base: &builder.base) else { return false }
-    try encoder.encode(into: &builder)
-    return true
-  }
-
-  /// - Returns: `nil` unless the prefix is the record key of a file whose two lists explain all its changes.
-  private func listEncoder(for prefix: [UInt8], _ files: inout ChangedFiles, base: inout RootPatchContent)
-    throws -> FileListEncoder?
-  {
-    guard let file = try FileList(prefix, in: new).map(IndexedFile.init) else { return nil }
-    let own = try base.file(prefix).map(IndexedFile.init)
-    guard try explainsChanges(from: own, to: file) else { return nil }
+  /// - Parameter checksum: that of the file's changes, or `nil` if this program has cut both contents.
+  /// - Returns: `nil` unless the file's two lists explain all its changes.
+  private func listEncoder(
+    for list: FileList, _ checksum: Int32?, _ files: inout ChangedFiles, base: inout RootPatchContent
+  ) throws -> FileListEncoder? {
+    let file = try IndexedFile(list)
+    let own = try base.file(list.recordKey).map(IndexedFile.init)
+    guard try explainsChanges(from: own, to: file, checksum) else { return nil }
     var sources = own.map { [$0] } ?? []
     let (previous, others) = files.origins(of: file.list.path)
     for path in [previous] + others
@@ -235,13 +242,13 @@ package struct RootPatchEncoder {
   }
 
   /// - Parameter own: `nil` for a new file, and if the old entry is no file or has too long a list.
-  private func explainsChanges(from own: IndexedFile?, to file: IndexedFile) throws -> Bool {
-    let key = file.list.recordKey
-    if changes.hasOwnLayout, try own != nil || old.records(in: KeyRange(under: key), limit: 1).isEmpty {
-      return true
+  private func explainsChanges(from own: IndexedFile?, to file: IndexedFile, _ checksum: Int32?) throws
+    -> Bool
+  {
+    guard let checksum else {
+      return try own != nil || old.records(in: KeyRange(under: file.list.recordKey), limit: 1).isEmpty
     }
-    guard let derived = try ListChanges(from: own, to: file) else { return false }
-    return try derived == summed[key] ?? ListChanges(under: key, from: old, to: new, in: changes.ranges)
+    return try ListChanges(from: own, to: file)?.checksum == checksum
   }
 
   /// The decoder keeps the lists of all sources of one file, and the encoder their indices.
