@@ -34,6 +34,8 @@ struct DeltaRule: Sendable {
   private var sent: (plain: Int, payload: Int) = (0, 0)
   private var hasPing: Bool = false
   private var lastBurstRate: UInt64 = 0
+  /// The highest rate at which the kernel has delivered a burst, if that shows a fast link; otherwise 0.
+  private(set) var fastestBurst: Double = 0
   /// From an earlier session. It counts until this one has filled the link.
   var known: KnownLink?
 
@@ -85,6 +87,7 @@ struct DeltaRule: Sendable {
     // Slow start may have made the link look full at a lower rate.
     if !link.isBusy, let burst = burstRate(observation.link), burst >= KnownLink.slowRate {
       provenRate = max(provenRate, burst)
+      if burst > KnownLink.slowRate { fastestBurst = max(fastestBurst, burst) }
       measuredRate = measuredRate.map { max($0, burst) }
     }
     lastBurstRate = observation.link?.deliveryRate ?? 0

@@ -98,7 +98,11 @@ struct EncodingSelector: Sendable {
       return
     }
     let dwell = trials.isOpen && link.busyRate != nil ? Self.busyDwell : Self.dwell
-    guard now - changed >= max(dwell, (link.minRTT ?? .zero) * 2), let rate = network.assumed else { return }
+    guard now - changed >= max(dwell, (link.minRTT ?? .zero) * 2), let assumed = network.assumed else {
+      return
+    }
+    // A slow first level leaves the link mostly idle. Doubling the delivered rate would take several changes to fill it.
+    let rate = wasLinkFull ? assumed : max(assumed, bounds.burstRate)
     // Without a measurement of the data there is nothing to predict from.
     guard profile.isMeasured || current == .plain else { return }
     if trials.isOpen {

@@ -92,6 +92,7 @@ public struct TransferController: Sendable {
   private mutating func decide(after observation: Observation) -> Decision {
     var bounds = bounds
     bounds.savesBytes = deltas.savesBytes(settings)
+    if settings.rateMax == nil { bounds.burstRate = deltas.fastestBurst }
     var decision = clamped(policy.decide(after: observation, link: link, bounds: bounds))
     if observation.isPatch {
       decision.patchLevel = patchLevels.update(observation, link, settings)
@@ -194,6 +195,8 @@ public struct AdaptationBounds: Hashable, Sendable {
   public var receiverRate: Double?
   /// Whether the link is so slow that data which shrinks stays compressed, even if the encoder then limits the speed.
   var savesBytes: Bool = false
+  /// Bytes per second at which the link has carried a burst; 0 if that is unknown.
+  var burstRate: Double = 0
 
   /// Takes the bounds from the settings alone.
   public init(_ settings: AdaptationSettings) {
