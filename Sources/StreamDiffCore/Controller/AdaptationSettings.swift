@@ -78,8 +78,9 @@ public struct AdaptationSettings: Hashable, Sendable {
     return settings
   }
 
-  /// Whether they ask for small patches on any link.
+  /// Whether they ask for the thorough encoder of patches on any link.
   package var wantsFewestBytes: Bool {
-    delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true
+    delta == .always || rateMax != nil || levelMin > AdaptationSettings().levelMin
+      || policy == .fixed && level > 3
   }
 }

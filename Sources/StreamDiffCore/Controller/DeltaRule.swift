@@ -142,7 +142,7 @@ struct DeltaRule: Sendable {
       : AdaptationBounds(settings).clamped(
         ChunkEncoding(codec: .zstd, level: rate < Self.strongPackingRate ? 9 : 3))
     let level = packing.codec == .zstd ? packing.level : nil
-    if !settings.wantsFewestBytes, leastRate(settings) >= KnownLink.slowRate {
+    if settings.delta != .always, leastRate(settings) >= KnownLink.slowRate {
       return DeltaRefinement(packingLevel: level, packingEffort: .quick)
     }
     // The second size costs a round trip.

@@ -58,6 +58,41 @@ struct FirstEncodingTests {
     #expect((controller.decision.settings.encoding == .plain) == each.isPlain)
   }
 
+  /// The link carries 12.5 MB/s, and the first level fills a quarter of it.
+  @Test("a sender whose burst has shown a fast link fills it with its first change of level")
+  func firstChange() throws {
+    func goodput(burst: UInt64) throws -> Double {
+      var controller = TransferController()
+      var link = LinkSample()
+      (link.minRTT, link.rtt) = (.milliseconds(20), .milliseconds(20))
+      var levels: [Int32] = []
+      func estimate() -> (speed: Double, ratio: Double) {
+        let usual = CodecProfile().estimate(controller.decision.settings.encoding)
+        return (usual.speed / 2, usual.ratio * 1.5)
+      }
+      for interval in 1...20 where Set(levels).count < 2 {
+        var observation = Observation()
+        observation.time = .milliseconds(interval * 50)
+        observation.pingRTT = link.rtt
+        if interval > 1 {
+          (observation.chunks, observation.encoding) = (2, controller.decision.settings.encoding)
+          observation.plainBytes = Int(estimate().speed / 20)
+          observation.payloadBytes = Int(estimate().speed / 20 / estimate().ratio)
+          observation.encodeTime = .milliseconds(50)
+          observation.acknowledgedBytes = observation.plainBytes
+          link.bytesSent += UInt64(observation.payloadBytes)
+          (link.bytesAcknowledged, link.deliveryRate) = (link.bytesSent, burst)
+        }
+        observation.link = link
+        levels.append(controller.receive(observation).settings.encoding.level)
+      }
+      try #require(levels.first == 9 && levels.last != 9)
+      return estimate().speed / estimate().ratio
+    }
+    #expect(try goodput(burst: 12_500_000) >= 12.5e6)
+    #expect(try goodput(burst: 0) < 12.5e6)
+  }
+
   /// The far end takes 4 MB/s, and only the receiver's hint tells why.
   @Test(
     "a slow path behind a near socket counts as the network, and a slow receiver does not",

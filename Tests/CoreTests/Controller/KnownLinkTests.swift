@@ -74,6 +74,10 @@ import Testing
   @Test("settings that ask for few bytes overrule a fast link") func settings() throws {
     #expect(try Session(known: 25e6, [("delta", "always")]).idle.patchEffort == .thorough)
     #expect(try Session(known: 25e6, [("rate-max", "20Mbit")]).idle.patchEffort == .thorough)
+    #expect(try Session(known: 25e6, [("rate-max", "100Mbit")]).idle.patchEffort == .thorough)
+    #expect(try Session(known: 25e6, [("level-min", "9")]).idle.patchEffort == .thorough)
+    #expect(try Session(known: 25e6, [("policy", "fixed"), ("level", "9")]).idle.patchEffort == .thorough)
+    #expect(try Session(known: 25e6, [("level-max", "1")]).idle.patchEffort == .quick)
   }
 
   @Test("a remembered rate does not count at another distance, or once the link is full") func staleness()

@@ -9,6 +9,9 @@
 ///     runs:  their number | each: distance from the previous run, offset in the prefix, length
 ///     rest:  zstd frame of the bytes outside runs
 ///
+/// A *quick* frame is a dense frame that starts with an empty run. Decoders skip that run. It tells a server that a thorough
+/// encoder would write much less.
+///
 /// A frame has no checksum, so the caller must verify the result. Calls block.
 package enum DenseCodec {
   package enum Kind: Sendable {
@@ -24,12 +27,14 @@ package enum DenseCodec {
     fileprivate var runs: [DenseRun] = []
     fileprivate var body: [UInt8]
     fileprivate var readsOnlyRuns = false
+    fileprivate var isQuick: Bool = false
     /// The bytes outside runs, and what they cost. For a zstd frame, it is an estimate from the runs that were found.
     package fileprivate(set) var rest: (plain: Int, packed: Int)
 
     package var bytes: [UInt8] {
       guard !runs.isEmpty else { return body }
       var writer = PackedWriter(bytes: [kind == .words ? markers.words : markers.dense])
+      let runs = isQuick ? [DenseRun(start: 0, source: 0, count: 0)] + runs : runs
       writer.append(runs.count)
       var end = 0
       for run in runs {
@@ -92,6 +97,8 @@ package enum DenseCodec {
   private static let leastTableBytes: Int = 4096
   /// The headers and tables of two streams, which count only in a sample.
   private static let sampleMargin: Int = 128
+  /// A smaller frame takes too little time for the effort to matter.
+  private static let leastQuickBytes: Int = 1 << 20
 
   package static func kind(of frame: some Collection<UInt8>) -> Kind {
     switch frame.first {
@@ -101,11 +108,41 @@ package enum DenseCodec {
     }
   }
 
+  /// - Parameter frame: a frame, or at least its first eight bytes.
+  package static func isQuick(_ frame: [UInt8]) -> Bool {
+    guard kind(of: frame) == .dense, case .value(_, let end) = Varint.read(frame.span, at: 1) else {
+      return false
+    }
+    return frame[end...].starts(with: [0, 0, 0])
+  }
+
+  /// Encodes an archive in one pass: it copies the members that the prefix has, and leaves the others as they are.
+  /// - Returns: `nil` unless the data consists mostly of deflate streams, and the prefix has a quarter of it.
+  package static func copyMembers(of archive: DeflateData, from prefix: [UInt8], level: Int32)
+    throws(CodecError) -> Frame?
+  {
+    let plain = archive.data
+    guard plain.count >= leastQuickBytes, archive.runs.totalCount >= plain.count / 2, !isText(plain) else {
+      return nil
+    }
+    let runs = ByteAligner(prefix: prefix).runs(in: plain).longest(
+      DenseRun.limit(forPlainBytes: plain.count) - 1)
+    guard runs.byteCount > plain.count / 4 else { return nil }
+    var edits = EditWriter()
+    for run in runs { edits.add(run, of: plain, prefix: prefix) }
+    var frame = try frame(.dense, runs, edits: encode(edits), plain, prefix: [], level: level)
+    frame.isAligned = true
+    frame.isQuick = frame.rest.packed > plain.count / 64
+    return frame
+  }
+
   /// Returns a dense or word frame if sampling finds such edits and that frame is clearly smaller, and otherwise a zstd frame.
-  /// - Parameter mayHaveNumbers: `false` skips the search for a word frame.
+  /// - Parameters:
+  ///   - mayHaveNumbers: `false` skips the search for a word frame.
+  ///   - effort: `.quick` keeps the alignment of code even if zstd might find a part of the rest in the prefix.
   package static func compress(
     _ plain: [UInt8], prefix: [UInt8], level: Int32, index: PrefixCodec.Index = .sparse,
-    mayHaveNumbers: Bool = true
+    mayHaveNumbers: Bool = true, effort: PatchEffort = .thorough
   ) throws(CodecError) -> Frame {
     func zstd(_ level: Int32, mostlyMatches: Bool = false) throws(CodecError) -> Frame {
       let body = try PrefixCodec.compress(
@@ -131,7 +168,9 @@ package enum DenseCodec {
     }
     // Code has no long arrays of numbers, so the search for them can wait.
     let isCode = isFragmented(runs)
-    if isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
+    if isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level, effort: effort) {
+      return aligned
+    }
     guard mayHaveNumbers, let words = try wordDifferences(plain, runs, prefix: prefix) else {
       if !isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
       return try denseOrZstd()
@@ -187,7 +226,9 @@ package enum DenseCodec {
   /// A dense frame for data such as compiled code, which has so many small edits that zstd need not be tried. zstd then gets
   /// only the edits and the rest, and does not index the prefix, which would take most of its time.
   /// - Parameter blocks: the runs that `DenseRun.find` has found.
-  private static func alignedFrame(_ plain: [UInt8], _ blocks: [DenseRun], prefix: [UInt8], level: Int32)
+  private static func alignedFrame(
+    _ plain: [UInt8], _ blocks: [DenseRun], prefix: [UInt8], level: Int32, effort: PatchEffort = .thorough
+  )
     throws(CodecError) -> Frame?
   {
     guard blocks.byteCount >= plain.count / 8, !isText(plain) else { return nil }
@@ -200,9 +241,12 @@ package enum DenseCodec {
     }
     var edits = EditWriter()
     for run in runs { edits.add(run, of: plain, prefix: prefix) }
-    guard edits.stretches >= max(leastEdits, leastEditsPerAlignedRun * runs.count),
-      plain.count - runs.byteCount <= restBytesPerEdit.plain * edits.stretches
-    else { return nil }
+    let isMostlyEdits: Bool =
+      edits.stretches >= max(leastEdits, leastEditsPerAlignedRun * runs.count)
+      && plain.count - runs.byteCount <= restBytesPerEdit.plain * edits.stretches
+    let isGoodEnough: Bool =
+      effort == .quick && plain.count >= leastQuickBytes && runs.byteCount >= plain.count / 2
+    guard isMostlyEdits || isGoodEnough else { return nil }
     // Records that merely have the same layout agree in half of their bytes, and may compress better by themselves.
     guard edits.differences.count <= runs.byteCount / 6 else { return nil }
     // A field that gets one value in all records costs zstd nothing, whatever its differences are.
@@ -215,7 +259,8 @@ package enum DenseCodec {
     var frame = try frame(.dense, runs, edits: packedEdits, plain, prefix: [], level: level)
     // Rows of weights that resemble each other give short runs too, but their rest hardly compresses.
     frame.isAligned = isFragmented(blocks) && frame.rest.packed < frame.rest.plain / 5 * 3
-    return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
+    if isGoodEnough, frame.isAligned { return frame }
+    return isMostlyEdits && frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
   }
 
   /// Whether the prefix has most of the bytes unchanged, as after edits of text or of a few pages of a database.

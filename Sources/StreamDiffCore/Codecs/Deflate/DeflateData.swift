@@ -16,8 +16,8 @@ package struct DeflateData: Sendable {
     package init() {}
   }
 
-  private let data: [UInt8]
-  private let runs: [Range<Int>]
+  let data: [UInt8]
+  let runs: [Range<Int>]
   private let preceding: [UInt8]
   /// The tokens of the last selection. A single stream has the same selection against any prefix.
   private var recoded: (runs: [Range<Int>], content: DeflateFrame.Content?) = ([], nil)

@@ -11,7 +11,7 @@ package enum DeltaEffort: Comparable, Sendable {
 
 /// How much CPU time an encoder spends on a smaller patch.
 package enum PatchEffort: Hashable, Sendable {
-  /// For a few receivers that wait behind fast links.
+  /// For a few receivers that wait behind fast links. Code and archives are aligned once, and deflate streams stay as they are.
   case quick
   case thorough
 }

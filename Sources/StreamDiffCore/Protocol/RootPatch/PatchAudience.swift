@@ -1,10 +1,10 @@
 /// Remembers the links of a server's clients and who pulls each keyspace, and decides from that whether the next patch should be
 /// quick to encode or small. Whatever is unknown counts as slow.
 ///
-/// A quick patch has 7 to 15 % more bytes, and takes about a third of the time. It needs a waiting push or receiver, a
-/// small fleet, and fast links to all machines and to a pushing client. A member assumes that each other member serves
-/// as many machines as it does. Patches for repositories and mirrors are never quick, and `--delta always` also asks
-/// for a small one.
+/// A quick patch takes at most a third of the time. It has 7 to 15 % more bytes, or a few times as many for an archive, which
+/// the server then encodes again for later machines. It needs a waiting push or receiver, a small fleet, and fast links to
+/// all machines and to a pushing client. A member assumes that each other member serves as many machines as it does.
+/// Patches for repositories and mirrors are never quick, nor are those for `AdaptationSettings.wantsFewestBytes`.
 package struct PatchAudience: Sendable {
   /// So many receivers are a large fleet, in which the bytes count more than the encoder's time.
   package static let largeFleet: Int = 8

@@ -52,6 +52,9 @@ package struct RootPatchCache: Sendable {
   /// Whether the cache has this patch, or knows that it does not pay.
   package func knows(_ key: Key) -> Bool { entries[key]?.isGone == false }
 
+  /// The patch under a key. This does not count as a use.
+  package subscript(key: Key) -> RootPatch? { knows(key) ? entries[key]?.patch : nil }
+
   /// All patches, in no order.
   package var patches: [RootPatch] { entries.values.compactMap(\.patch) }
 

@@ -14,9 +14,9 @@ package struct RootPatchFrameWriter: Sendable {
     throws(CodecError) -> DenseCodec.Frame
   {
     // Higher levels find better matches by themselves than a dense long-distance index gives them.
-    guard level < 6 else { return try DenseCodec.compress(data, prefix: prefix, level: level) }
-    let isQuickText: Bool = effort == .quick && DenseCodec.isText(data)
-    return try DenseCodec.compress(data, prefix: prefix, level: level, index: isQuickText ? .medium : .dense)
+    var index: PrefixCodec.Index = .sparse
+    if level < 6 { index = effort == .quick && DenseCodec.isText(data) ? .medium : .dense }
+    return try DenseCodec.compress(data, prefix: prefix, level: level, index: index, effort: effort)
   }
 
   package mutating func frame(plan: [UInt8], data: [UInt8], packedData: [UInt8], level: Int32)
@@ -53,6 +53,21 @@ struct FrameSizes {
     else { throw RootPatchError("a frame is too large") }
     (self.plan, self.data) = (Int(plan), Int(data))
     (self.packedPlan, self.packedData) = (Int(packedPlan), Int(packedData))
+  }
+}
+
+extension RootPatch {
+  /// Whether a thorough encoder would make the patch much smaller. Blocks if it is in a file.
+  package func hasQuickFrames() throws -> Bool {
+    var offset = RootPatchHeader.byteCount
+    while offset < byteCount {
+      var reader = LittleEndianReader(try read(from: offset, count: FrameSizes.byteCount))
+      guard let sizes = try FrameSizes(from: &reader) else { return false }
+      let start = min(byteCount, offset + FrameSizes.byteCount + sizes.packedPlan)
+      if sizes.data > 0, DenseCodec.isQuick(try read(from: start, count: 8)) { return true }
+      offset = start + sizes.packedData + Digest.byteCount
+    }
+    return false
   }
 }
 

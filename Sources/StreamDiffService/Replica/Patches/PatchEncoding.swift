@@ -4,6 +4,9 @@ import StreamDiffWire
 import Synchronization
 
 /// Runs one job on the calling thread: it fetches the patch from the leader or encodes it, and adds it to the cache.
+///
+/// A patch with quick frames serves the machines that are waiting. Its job then runs a second time, so that the cache and the
+/// saved steps keep the thorough patch for later machines.
 struct PatchEncoding {
   /// The patch has come from elsewhere meanwhile, such as from a pushing client.
   private struct Known: Error {}
@@ -35,13 +38,17 @@ struct PatchEncoding {
     if job.isUnasked { try giveWay(for: .zero) }
     guard let (old, new) = try job.contents(), old.tree.root != new.tree.root else { return }
     let key = job.key ?? RootPatchCache.Key(keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root)
+    // A job that starts again may find newer versions.
+    guard key.from == old.tree.root, key.to == new.tree.root else { return }
     guard try job.key != nil || addSelections(from: old, to: new) else { return }
     state.update { $0[running: job.id]?.key = key }
     try make(key, from: old, to: new)
-    if case .step(let index) = job.origin { return try save(key, at: index, from: old, to: new) }
-    guard job.origin == .push, job.omitted.isEmpty,
-      let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first })
-    else { return }
+    guard let patch = state.withLock({ $0.cache[key] }) else { return }
+    if job.replacedPatch == nil, !isFirstCopy, (try? patch.hasQuickFrames()) == true {
+      return state.withLock { $0.repeatThoroughly(job.id, replacing: patch) }
+    }
+    if case .step(let index) = job.origin { return try save(patch, at: index, from: old, to: new) }
+    guard job.origin == .push, job.omitted.isEmpty else { return }
     // The views of a push are about to go. A receiver would then have no patch if it excludes a file which stays
     // and which the patch reads.
     for (shared, own) in try selections(from: old, to: new)?.omissions ?? []
@@ -50,10 +57,9 @@ struct PatchEncoding {
     }
   }
 
-  private func save(
-    _ key: RootPatchCache.Key, at index: LogIndex, from old: ReplicaContent, to new: ReplicaContent
-  ) throws {
-    guard let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first }) else { return }
+  private func save(_ patch: RootPatch, at index: LogIndex, from old: ReplicaContent, to new: ReplicaContent)
+    throws
+  {
     let link = SavedSteps.Link(patch: patch, footprint: try keeper.footprint(from: old, to: new))
     do { try keeper.steps.save(link, at: index, in: job.keyspace.id) } catch is PatchFiles.NoSpace {
       keeper.counts.skipped.add(1)
@@ -100,11 +106,11 @@ struct PatchEncoding {
 
   /// Adds a patch to the cache, or notes there that it does not pay.
   private func make(_ key: RootPatchCache.Key, from old: ReplicaContent, to new: ReplicaContent) throws {
-    let check: @Sendable () throws -> Void = { [keeper, id = job.id] in
+    let check: @Sendable () throws -> Void = { [keeper, job] in
       if keeper.isBelowDiskFloor { throw CancellationError() }
       try keeper.state.withLock { state in
-        guard state[running: id]?.isCancelled == false else { throw CancellationError() }
-        if state.cache.knows(key) { throw Known() }
+        guard state[running: job.id]?.isCancelled == false else { throw CancellationError() }
+        if state.hasResult(of: job, for: key) { throw Known() }
       }
     }
     let step: @Sendable () throws -> Void = { [keeper, id = job.id] in
@@ -127,12 +133,14 @@ struct PatchEncoding {
         var encoder = try RootPatchEncoder(
           changes, kind: job.keyspace.kind, omitting: job.omitted, searches: !isFirstCopy)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
-        if isAwaited, job.origin != .mirror {
+        if isAwaited, job.origin != .mirror, job.replacedPatch == nil {
           let effort = keeper.effort(for: job.keyspace.name)
           encoder.effort = { effort }
         }
         encoder.usesSpareCores = { isAwaited }
-        if let fetched = try fetch(key, like: encoder, check) {
+        if let fetched = try fetch(key, like: encoder, check),
+          try job.replacedPatch == nil || fetched.patch?.hasQuickFrames() != true
+        {
           (patch, counter) = (fetched.patch, keeper.counts.fetched)
         } else {
           patch = try encode(with: encoder, policy)
@@ -141,9 +149,13 @@ struct PatchEncoding {
     } catch is Known { return }
     state.update { [patch] state in
       // A receiver may have asked with a view from before a drop.
-      guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace, !state.cache.knows(key) else {
+      guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace,
+        !state.hasResult(of: job, for: key)
+      else {
         return
       }
+      // A quick patch is better than none, as when the spool had no room for both.
+      if patch == nil, state.cache.knows(key) { return }
       // The version may have been withdrawn since the last read.
       if isFirstCopy, state[running: job.id]?.isCancelled != false { return }
       state.cache.insert(patch, for: key)

@@ -43,6 +43,8 @@ struct PatchJob: Sendable {
   var target: QueuedEncoding.Target = QueuedEncoding.Target()
   /// Whether the job returns to the queue when its thread ends.
   var isDeferred: Bool = false
+  /// The checksum of a quick patch in the cache, which this job replaces by a thorough one.
+  var replacedPatch: CRC32C?
   let contents: Contents
 
   var lane: EncodingLane {
@@ -53,7 +55,8 @@ struct PatchJob: Sendable {
   var isStep: Bool { if case .step = origin { true } else { false } }
 
   var purpose: QueuedEncoding.Purpose {
-    switch origin {
+    guard replacedPatch == nil else { return .history }
+    return switch origin {
     case .request, .mirror: .request
     case .move: .channel
     case .publication: .newestVersion
@@ -176,6 +179,21 @@ struct PatchJobs: Sendable {
     job.isDeferred = !queued(job).mayContinue(before: dueIndices.map { queued(waiting[$0]) }, beside: others)
     self[running: id] = job
     return !job.isDeferred
+  }
+
+  /// Makes a running job start again later, in the background, and replace a quick patch.
+  mutating func repeatThoroughly(_ id: UInt64, replacing patch: RootPatch) {
+    guard var job = self[running: id] else { return }
+    job.replacedPatch = patch.checksum
+    job.due = .now + RootPatchKeeper.delay
+    job.isAwaited = false
+    job.isDeferred = true
+    self[running: id] = job
+  }
+
+  /// Whether the cache has what a job was going to make.
+  func hasResult(of job: PatchJob, for key: RootPatchCache.Key) -> Bool {
+    cache.knows(key) && (job.replacedPatch == nil || cache[key]?.checksum != job.replacedPatch)
   }
 
   /// Notes that the thread of a job has ended.

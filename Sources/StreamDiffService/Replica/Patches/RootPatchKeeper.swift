@@ -227,9 +227,9 @@ final class RootPatchKeeper: Sendable {
     bell.ring()
   }
 
-  /// Hurries the jobs of a keyspace, apart from its steps and first copies.
+  /// Hurries the jobs of a keyspace, apart from its steps, its first copies and the repeated ones.
   func hurry(keyspace: UInt32) {
-    hurry { $0.keyspace.id == keyspace && !$0.isStep && $0.origin != .firstCopy }
+    hurry { $0.keyspace.id == keyspace && !$0.isStep && $0.origin != .firstCopy && $0.replacedPatch == nil }
   }
 
   /// Lets jobs start now, and run at full speed.

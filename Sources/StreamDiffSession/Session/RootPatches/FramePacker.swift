@@ -39,8 +39,14 @@ struct FramePacker {
     }
 
     private func compress(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
+      let effort = effort()
+      if effort == .quick, let deflate,
+        let frame = try DenseCodec.copyMembers(of: deflate, from: prefix, level: level)
+      {
+        return packed(frame, misses: DeflateData.Misses())
+      }
       func plain(_ level: Int32) throws -> DenseCodec.Frame {
-        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, effort: effort())
+        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, effort: effort)
       }
       let result = try deflate?.compress(
         prefix: prefix, runs: deflateRuns, isSearched: isSearched, level: level, plain: plain)
@@ -137,6 +143,8 @@ struct FramePacker {
     }
     var best = try first ?? pack(&input, against: input.guess, isSearched: false, &base)
     defer { isFollowing = best.isSearched }
+    // Such a frame has found a good part of its data. The rest are changed members, which no search finds as they are.
+    if DenseCodec.isQuick(best.bytes) { return Choice(best: best) }
     if let references = try search?.findStreams(missedBy: best, of: input, reading: &base) {
       best = best.orSmaller(try pack(&input, against: references, isSearched: true, &base))
     }
