@@ -64,6 +64,7 @@ enum SnapshotSelector: ExpressibleByArgument {
 
   /// No tag begins with "@".
   static let latestName = "@latest"
+  private static let listedSnapshots: Int = 20
   static var defaultCompletionKind: CompletionKind { .list([latestName]) }
   static var help: ArgumentHelp { "The snapshot's index, or @latest for the newest one." }
 
@@ -73,16 +74,26 @@ enum SnapshotSelector: ExpressibleByArgument {
   }
 
   /// Says which snapshot is the newest, because the server may have taken one by itself since the user did.
-  func resolve(with client: StreamDiffClient) async throws(ClientFailure) -> UInt64 {
+  /// - Parameter overwrites: refuses an automatic snapshot, which the very mistake that is to be undone may have caused.
+  func resolve(with client: StreamDiffClient, overwrites: Bool = false) async throws(ClientFailure) -> UInt64
+  {
     if case .index(let index) = self { return index }
     try await client.open()
-    guard let newest = try await client.snapshots().last?.manifest else {
+    let manifests = try await client.snapshots().map(\.manifest)
+    guard let newest = manifests.last else {
       throw ClientFailure(.failed, "the server has no snapshot: `streamdiff snapshot create` takes one")
     }
-    let index = newest.index.rawValue
-    Output.complain(
-      "\(Self.latestName) is snapshot \(index) (\(newest.kind), \(readable(timestamp: newest.created)))")
-    return index
+    func text(_ snapshot: SnapshotManifest) -> String {
+      "\(snapshot.index.rawValue) (\(snapshot.kind), \(readable(timestamp: snapshot.created)))"
+    }
+    if overwrites, newest.kind == .automatic {
+      throw ClientFailure(
+        .refused,
+        "\(Self.latestName) is an automatic snapshot, which may already hold the mistake: give one of the indexes "
+          + manifests.reversed().prefix(Self.listedSnapshots).map(text).joined(separator: ", "))
+    }
+    Output.complain("\(Self.latestName) is snapshot \(text(newest))")
+    return newest.index.rawValue
   }
 }
 

@@ -173,7 +173,7 @@ extension Snapshot {
         deletions: noDelete ? .none : deleteAnyway ? .allowed : .guarded, isDryRun: dryRun)
       let outcome = await SignalHandler.ending {
         try await connection.withClient { client in
-          let index = try await self.index.resolve(with: client)
+          let index = try await self.index.resolve(with: client, overwrites: true)
           let result = try await client.rollback(
             keyspace.name, to: LogIndex(index), options: options, observer: server.observer
           ) { connection.hint(verb: $0) }

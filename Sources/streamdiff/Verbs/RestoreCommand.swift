@@ -102,7 +102,7 @@ struct RestoreCommand: AsyncParsableCommand {
       connection.hint(
         ["push", file] + (fromKeyspace.map { ["--from-keyspace", $0] } ?? []), in: target.keyspace)
     }
-    guard let index = try await snapshot?.resolve(with: client) else {
+    guard let index = try await snapshot?.resolve(with: client, overwrites: true) else {
       let location = BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
       let (backup, alternative, _) = try await location.channels(of: original, orElse: push(source))
       return try await restore(from: backup, orElse: alternative, on: client, over: connection, options)
