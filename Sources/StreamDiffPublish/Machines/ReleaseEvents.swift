@@ -169,6 +169,8 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case older(UInt64, than: UInt64)
   case withdrawn(UInt64, by: VersionLog.Move)
   case alreadyRolledBack(to: UInt64)
+  /// The version has just failed, and the user has not said how many machines may try it again.
+  case haltedRollback(to: UInt64)
   case alreadyDropped(UInt64, for: UInt64)
   /// The candidate is dropped already, but some machines still run it.
   indirect case notReturned(UnfinishedReturn)

@@ -16,6 +16,9 @@ extension ReleaseMachine {
   }
 
   package var waysOut: [WayOut] {
+    if action == .finish(.refused(.noGoodVersion)) {
+      return latest[target]?.waysWithoutGoodVersion(batch: undoBatch) ?? []
+    }
     let stranded = strandedCanaries?.channel
     let others = (stranded.map { [$0] } ?? []) + (stage?.channelsLeft ?? [])
     let replacement = stage?.channelsLeft.isEmpty == false ? stage?.version.number : start[target]?.version
@@ -41,7 +44,8 @@ extension ReleaseMachine {
   private var isInTrouble: Bool {
     switch action {
     case .finish(.refused(.notReturned)), .finish(.refused(.unfinishedFix)), .finish(.refused(.haltedReturn)),
-      .finish(.refused(.alreadyRolledBack)), .finish(.refused(.alreadyDropped)):
+      .finish(.refused(.alreadyRolledBack)), .finish(.refused(.alreadyDropped)),
+      .finish(.refused(.haltedRollback)):
       true
     default: stage?.isHalted == true || gates[channel].map { $0.verdict != .done || $0.failed > 0 } ?? false
     }

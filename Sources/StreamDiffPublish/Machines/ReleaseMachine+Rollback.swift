@@ -14,6 +14,11 @@ extension ReleaseMachine {
     }
     // A move would create a channel whose name is mistyped, and leave the real one as it is.
     guard let current = position.current else { return .finish(.refused(.noChannel(target))) }
+    if let rollout = position.rollout, rollout.phase == .halted, !rollout.isFix, !hasChosenPace,
+      selector.map({ position.find($0)?.root == current.root }) ?? true
+    {
+      return .finish(.refused(.haltedRollback(to: current.number)))
+    }
     if let selector { return rollBack(to: selector, from: position) }
     if let droppedCandidate {
       let unfinished = reports?.unfinishedReturns.first { $0.rollout.content.version == droppedCandidate }

@@ -56,14 +56,14 @@ package struct ReleaseMachine: Sendable {
   let batches: BatchPolicy?
   /// `false` if the user has not asked for the batches. Machines that cannot take turns are then no reason to refuse.
   let requiresTurns: Bool
+  /// Whether the user has given a size for the batches, which may be `all`. A version's default does not count.
+  let hasChosenPace: Bool
   /// A release in batches does not start with fewer machines.
   let expectedMachines: Int
   /// The channel that is to move next.
   var channel: VersionTag
   var candidate: Version?
   var rollback: RollbackTarget?
-  /// Whether the move takes machines off content that the server has lost. No rollback leads back there.
-  private var replacesLostContent: Bool = false
   /// The root of the target's version against which the deletion guard has passed the candidate.
   var judgedRoot: Digest?
   /// The channels when the job began. A rollback since then wins.
@@ -87,7 +87,7 @@ package struct ReleaseMachine: Sendable {
 
   package init(
     _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, allowsWithdrawn: Bool = false,
-    batches: BatchPolicy? = nil, requiresTurns: Bool = true,
+    batches: BatchPolicy? = nil, requiresTurns: Bool = true, usesDefaultPace: Bool = true,
     expectedMachines: Int = 0, hasReports: Bool = true
   ) {
     let needsReports = batches != nil || goal.pushes && goal.canaries != nil
@@ -100,6 +100,7 @@ package struct ReleaseMachine: Sendable {
     self.allowsWithdrawn = allowsWithdrawn
     self.batches = batches
     self.requiresTurns = requiresTurns
+    hasChosenPace = batches != nil && requiresTurns || !usesDefaultPace
     self.expectedMachines = expectedMachines
     channel = goal.canaries ?? target
     action = .read(
@@ -260,7 +261,6 @@ package struct ReleaseMachine: Sendable {
     if pacing?.movesFirst == false { stage.change = .rollingOut }
     if position.rollout?.phase == .advancing { stage.ended = position.rollout }
     stage.keepsContent = position.current?.root == version.root
-    replacesLostContent = !census.holdingOtherContent.isEmpty
     stage.unretained = plan?.unretained
     stage.rollback = rollback
     // `publish` has refused such content, or its user has allowed it by name.
@@ -303,7 +303,7 @@ package struct ReleaseMachine: Sendable {
     // After another job's move, a rollback would withdraw that job's version.
     let position = position(of: target)
     let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
-    if isOwnVersion, !stage.keepsContent, !replacesLostContent, !position.isRolledBack,
+    if isOwnVersion, !stage.keepsContent, !position.isRolledBack,
       position.rollout == nil
     {
       undo = position.rollbackTarget(by: FleetCensus(of: position, in: gate?.status ?? reports))

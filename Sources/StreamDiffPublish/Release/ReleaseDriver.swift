@@ -392,7 +392,7 @@ extension ReleaseMachine {
     self.init(
       goal, on: channel, guardsDeletions: !options.deletesAnyway,
       allowsWithdrawn: options.allowed.contains(.withdrawn), batches: options.batches,
-      requiresTurns: requiresTurns,
+      requiresTurns: requiresTurns, usesDefaultPace: options.usesDefaultPace,
       expectedMachines: options.expectedMachines, hasReports: hasReports)
   }
 }

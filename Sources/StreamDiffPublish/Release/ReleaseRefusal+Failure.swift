@@ -58,6 +58,8 @@ extension ReleaseRefusal {
         "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution): "
         + ReleaseLedger.Withdrawal.remedy
     case .alreadyRolledBack(let number): return "\(target) was already rolled back to v\(number)"
+    case .haltedRollback(let number):
+      return "the rollback of \(target) to v\(number) has halted, so only --batch tries that version again"
     case .alreadyDropped(let candidate, let number):
       return "\(target) was already rolled back to v\(number), when v\(candidate) was dropped"
     case .notReturned(let unfinished):
@@ -73,7 +75,8 @@ extension ReleaseRefusal {
       return "\(channel) has not moved: expected \(machines), but \(channel) has \(count)"
     case .neverMoved: return "\(target) has no previous version"
     case .noGoodVersion:
-      return "each earlier version of \(target) has failed, has the same content, or is forgotten"
+      return "each earlier version of \(target) has failed, has the same content, is forgotten, "
+        + "or may be older than what the machines ran before a restore"
     case .holding(let labels, let name):
       return
         "\(name) already names this content, and machines hold it back, as after a restore (\(Self.names(labels))): "
@@ -96,7 +99,7 @@ extension ReleaseRefusal {
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
     case .haltedReturn(let name, _): .showChannel(name)
     case .older(let number, let current) where number > current: .approveVersion(number)
-    case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
+    case .movedMeanwhile, .older, .tooFewMachines, .haltedRollback: .showChannel(channel)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion
     case .canariesFailed, .contended, .holding, .noTurns, .tooManyTags, .withdrawn: nil
     }

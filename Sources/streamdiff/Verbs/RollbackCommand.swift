@@ -18,7 +18,8 @@ struct RollbackCommand: ReleaseCommand {
 
       The default of --batch is `batch` in the .streamdiffdeploy of the version to go to, or of the present one if that has no \
       such file. During a release in batches, it drops the new version, and the channel stays where it is. During a rollback in \
-      batches, --batch all lets all machines switch at once, and so does a rollback without a default.
+      batches, --batch all lets all machines switch at once, and so does a rollback without a default. Once it has halted, \
+      only a command with --batch tries that version again.
 
       With --repo, machines send no reports, so it goes to the previous version, and does not wait.
 

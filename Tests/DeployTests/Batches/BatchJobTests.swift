@@ -120,13 +120,25 @@ import StreamDiffPublish
     #expect(fleet.group.named.version == 2)
   }
 
-  @Test("another rollback releases the machines of a halted one", arguments: [false, true])
+  @Test("only a rollback with a chosen pace releases the machines of a halted one", arguments: [false, true])
   func haltedRollback(inBatches: Bool) throws {
     fleet.behaviors[1] = .doesNotStart
     try resume(rollBack(inBatches: true))
     #expect(stage?.isHalted == true && running == [2, 2, 2])
     fleet.behaviors[1] = .works
-    try rollBack(inBatches: inBatches)
+    for selector: VersionSelector? in [nil, .number(VersionNumber(1))] {
+      // These batches are the default of a deploy file.
+      let job = try run(
+        ReleaseMachine(
+          .rollback(to: selector, condition: .any), on: .stable, batches: inBatches ? policy : nil,
+          requiresTurns: false))
+      #expect(job.action == .finish(.refused(.haltedRollback(to: 1))))
+      #expect(job.waysOut.map(\.destination).prefix(2) == [2, 1])
+    }
+    _ = try run(
+      ReleaseMachine(
+        .rollback(to: nil, condition: .any), on: .stable, batches: inBatches ? policy : nil,
+        usesDefaultPace: inBatches))
     try fleet.finish()
     #expect(running == [1, 1, 1] && fleet.group.rollout == nil)
   }

@@ -137,7 +137,7 @@ import StreamDiffPublish
     #expect(server.naming(of: .stable) != nil && server.version(of: .stable) == 1)
   }
 
-  @Test func holdsAfterARestoreDoNotCountAgainstTheVersion() {
+  @Test func aRollbackDoesNotLeadBehindWhatTheMachinesRanBeforeARestore() {
     for id: UInt64 in [1, 2] { publish(id) }
     for offset in server.machines.indices {
       let restored = server.machines[offset].report.running
@@ -146,7 +146,9 @@ import StreamDiffPublish
     }
     // A rollback would not lead back to what the machines ran, so the job offers none.
     #expect(publish(3).machine.undo == nil)
-    #expect(server.marks.isEmpty && server.version(of: .stable) == 3)
+    let refused = rollBack()
+    #expect(refused.outcome == .refused(.noGoodVersion) && server.version(of: .stable) == 3)
+    #expect(refused.machine.waysOut.map(\.destination) == [nil, 2, 1])
   }
 
   @Test func batchesRefuseOnlyToReleaseAllHoldsAtOnce() {

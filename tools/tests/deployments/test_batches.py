@@ -149,7 +149,11 @@ def test_a_failed_rollback_holds_the_machines_until_the_next_one(fleet, tmp_path
     wait_until(lambda: len(fleet.starts()) == 2, 90, "the machine's way back")
     assert (stable(), fleet.live("a"), fleet.live("b")) == (1, "two", "two")
     (tmp_path / "refuse-v1").unlink()
-    assert "2 of 2 machines run v1" in command("rollback", "site").stdout
+    for flags in ([], ["--to=v1"]):
+        refusal = command("rollback", "site", *flags, code=5).stderr
+        assert "has halted" in refusal and "--to v2 --batch 1" in refusal and "--to v1 --batch 1" in refusal
+    assert len(fleet.starts()) == 2
+    assert "2 of 2 machines run v1" in command("rollback", "site", "--batch=all").stdout
     command("rollback", "site", code=5)
 
 

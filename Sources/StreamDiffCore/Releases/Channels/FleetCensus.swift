@@ -72,6 +72,8 @@ package struct FleetCensus: Sendable {
   }
 
   var isEmpty: Bool { voters == 0 }
+  var knowsNoMachine: Bool { isEmpty && holding.isEmpty && runningElsewhere.isEmpty }
+  var mostAreAhead: Bool { holdingOtherContent.count >= max(1, voters) }
 
   func mostRun(_ version: VersionLog.Version) -> Bool { 2 * started[version.root, default: 0] > voters }
 

@@ -16,9 +16,11 @@ package struct RollbackTarget: Hashable, Sendable {
 /// `ChannelMark` unless that version is good. Without a mark, the previous version is the good one.
 extension ChannelPosition {
   /// The channel's own version if that is good, or nothing speaks for another.
-  /// - Returns: `nil` if every known version has failed.
+  /// - Returns: `nil` if every known version has failed, or may be older than what the machines ran before a restore.
   package func lastGood(by census: FleetCensus) -> VersionLog.Version? {
-    guard let current else { return nil }
+    guard let current, !census.mostAreAhead else { return nil }
+    // Machines that are ahead may not have found the restored server yet.
+    if isRestored(current), !census.mostRun(current) { return nil }
     if census.mostAreUnhealthy(on: current) { return good(before: current, census) ?? current }
     if census.mostRun(current) { return current }
     if census.mostFailed(at: current) { return good(before: current, census) }
@@ -81,9 +83,17 @@ extension ChannelPosition {
     guard let marked = marked(before: version) else {
       return running ?? candidates.first { !census.mostFailed(at: $0) }
     }
-    if marked.number == version.number { return running }
+    if marked.number == version.number {
+      return running ?? candidates.first { census.knowsNoMachine && isRestored($0) }
+    }
     // Machines finish a version after the channel has gone on, so it may have become good after the mark was set.
     return candidates.first { $0 == running || $0.number <= marked.number }
+  }
+
+  /// Whether a restore of the server has put the channel on this version. It keeps no moves, and adds a version of its own.
+  private func isRestored(_ version: VersionLog.Version) -> Bool {
+    version.number == (moves.isEmpty ? self.version : moves.last?.from)
+      && versions.contains { $0.number > version.number && $0.writer == TaggedHistory.restoringWriter }
   }
 
   private func marked(before version: VersionLog.Version) -> VersionLog.Version? {
@@ -91,7 +101,7 @@ extension ChannelPosition {
   }
 
   /// The lower numbers that the channel has named and not withdrawn, the highest first.
-  private func standing(before version: VersionLog.Version) -> [UInt64] {
+  func standing(before version: VersionLog.Version) -> [UInt64] {
     let recorded = Set(versions.filter(isWithdrawnByLedger).map(\.number))
     return named.subtracting(recorded).filter { $0 < version.number && withdrawal(ofAny: [$0]) == nil }
       .sorted(by: >)

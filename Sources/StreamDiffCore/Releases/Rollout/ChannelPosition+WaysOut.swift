@@ -25,6 +25,16 @@ extension ChannelPosition {
     return (other == nil && rollout != nil ? [fix(fleet.batch)] : []) + good + fleet.remedies
   }
 
+  /// The choices if the channel has no good version: a fix, or one of the latest versions that it has named.
+  package func waysWithoutGoodVersion(batch: BatchSize?) -> [WayOut] {
+    guard let current else { return [] }
+    let earlier = standing(before: current).compactMap { find(.number(VersionNumber($0))) }
+    return [fix(batch)]
+      + earlier.filter { $0.root != current.root }.prefix(3).map {
+        move(to: $0.number, "To go back to \($0.name) anyway", batch)
+      }
+  }
+
   /// What follows a failed candidate, after all machines have left it. Its own job need not say so.
   func fixAfterDrop(by status: RolloutStatus) -> WayOut? {
     hasFailedCandidate ? fix(pace(by: status, after: nil)) : nil

@@ -10,6 +10,8 @@ package struct TaggedHistory: Hashable, Sendable {
   }
 
   private static let format: UInt8 = 1
+  /// The writer of the version that a restore adds.
+  static let restoringWriter: String = "restore"
   /// Leaves space for the numbers that a restore adds.
   private static let largestNumber = VersionNumber(1 << 60)
 
@@ -74,7 +76,7 @@ package struct TaggedHistory: Hashable, Sendable {
       var newest: VersionRecord = head.detached(at: index)
       (newest.number, newest.tags, newest.reverted, newest.isAdopted) = (unused, [], nil, false)
       newest.note = VersionNote(
-        session: newest.note.session, time: now, writer: "restore",
+        session: newest.note.session, time: now, writer: Self.restoringWriter,
         message: "restored from a backup of \(head.number)")
       records.append(newest)
       let expired: [VersionNumber] = records.expired(keeping: keep)
