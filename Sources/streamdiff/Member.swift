@@ -68,7 +68,7 @@ struct Member: AsyncParsableCommand {
       let new = try PeerAddress.list(members, option: "member add")
       try await changeMembers(on: connection) { client in
         try await client.add(new)
-        if promote { try await patience.run(server) { try await client.promote(new.map(\.node)) } }
+        if promote { try await patience.promote(new.map(\.node), with: client, server) }
       }
     }
   }
@@ -86,7 +86,7 @@ struct Member: AsyncParsableCommand {
 
     func run(on connection: Connection) async throws {
       try await changeMembers(on: connection) { client in
-        try await patience.run(server) { try await client.promote(nodes.ids) }
+        try await patience.promote(nodes.ids, with: client, server)
       }
     }
   }
@@ -132,15 +132,23 @@ struct Member: AsyncParsableCommand {
       help: ArgumentHelp("How long to wait until new members keep up.", valueName: "10m"))
     var wait = TimeSpan(.seconds(600))
 
-    /// Repeats what may succeed later, and tells a person at a terminal what it waits for.
-    func run(_ server: ServerOptions, _ body: () async throws -> Void) async throws {
+    /// Tries again while the group has a quorum, and tells a person at a terminal what it waits for.
+    func promote(_ nodes: [NodeID], with client: StreamDiffClient, _ server: ServerOptions) async throws {
       let end = ContinuousClock.now + wait.duration
       var told = ""
       var backoff = Backoff(from: .milliseconds(100), to: .milliseconds(400))
       while true {
-        do { return try await body() } catch let failure as ClientFailure
-          where failure.isTransient && .now < end
-        {
+        do { return try await client.promote(nodes) } catch {
+          let failure: ClientFailure = error
+          guard failure.isTransient else { throw failure }
+          if let health = try? await client.groupHealth(timeout: .seconds(2)), health.lacksQuorum {
+            throw ClientFailure(
+              .unreachable,
+              "the group has no quorum, so it cannot promote a member: start a majority of the voters. If they are lost "
+                + "for good, stop the survivors, and start the one with the newest log with `--force-new-group \(health.group)`"
+            )
+          }
+          guard .now < end else { throw failure }
           if !server.json, Output.isTerminal, told != failure.detail {
             Output.complain("\(failure.detail); waiting")
           }

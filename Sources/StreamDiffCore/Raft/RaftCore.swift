@@ -18,6 +18,8 @@ public struct RaftCore: Sendable {
     public var leader: NodeID
     public var lastIndex: LogIndex
     public var commit: LogIndex
+    /// The term of the entry at `lastIndex`.
+    package var lastTerm: Term
   }
 
   /// Returns the payloads with which a leader begins `term`, at least one. `previous` is the term of its log's last entry.
@@ -128,7 +130,7 @@ public struct RaftCore: Sendable {
     Status(
       id: id, role: leadership != nil ? .leader : campaign != nil ? .candidate : .follower, term: term,
       leader: campaign == nil && succession == nil ? leader : .none, lastIndex: tail.last.index,
-      commit: commit)
+      commit: commit, lastTerm: tail.last.term)
   }
 
   /// The other members in ascending order, as their leader sees them; empty unless this replica leads.

@@ -79,6 +79,16 @@ package enum LostGroup {
     return next
   }
 
+  /// The end of the log of a stopped directory.
+  package static func lastEntry(in directory: DataDirectory, _ fileSystem: any FileSystem, segmentBytes: Int)
+    throws(StorageError) -> EntryID
+  {
+    let log = try WriteAheadLog(
+      opening: directory.logPath, fileSystem: fileSystem, segmentBytes: segmentBytes, preparesSpares: false)
+    defer { withExtendedLifetime(directory) { log.close() } }
+    return EntryID(log.lastIndex, term: log.lastTerm)
+  }
+
   /// A state that has only lost some bytes can go on alone. It has to open, and its log to replay, before anything changes.
   private static func checkSurvivor(
     _ log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration

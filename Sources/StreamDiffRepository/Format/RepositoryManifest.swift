@@ -51,7 +51,7 @@ package struct RepositoryManifest: Hashable, Sendable {
     /// `nil` unless the keyspace was versioned, and neither the backup's client nor its server was release 0.3.0.
     package var history: StoredHistory?
     package var hasUnfinishedPush: Bool
-    /// The mode of the pushed directory. A backup has those in `KeyspaceName.reserved` instead.
+    /// The mode of the pushed directory. A backup of all keyspaces also has one for each version, in `KeyspaceName.reserved`.
     package var topMode: TopMode = .open
     /// The base first. The last layer that has a key decides it.
     package var layers: [Layer]

@@ -136,6 +136,11 @@ package struct RepositoryRestoreSource: RestoreSource {
     }
   }
 
+  package var topModes: [KeyspaceName: TopMode] {
+    let closed = version.keyspaces.filter { $0.topMode != .open && manifest[.reserved] == nil }
+    return Dictionary(uniqueKeysWithValues: closed.map { ($0.name, $0.topMode) })
+  }
+
   package var lastVersions: [KeyspaceName: LastVersion] {
     var versions: [KeyspaceName: LastVersion] = [:]
     for keyspace in version.keyspaces {

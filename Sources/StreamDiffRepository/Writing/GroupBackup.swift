@@ -341,6 +341,7 @@ extension RepositoryManifest.Keyspace {
     entry.isArchive = isArchive
     entry.keptVersions = view.keptVersions[keyspace.name]
     entry.lastVersion = view.lastVersions[keyspace.name] ?? lastVersion
+    entry.topMode = view.topModes[keyspace.name] ?? topMode
     entry.hasUnfinishedPush = keyspace.hasUnfinishedPush
     entry.layers = layers
     entry.patches = patches.filter(\.changesRoot)

@@ -125,7 +125,11 @@ final class FenceMonitor: Sendable {
       let now = fence.now
       let connected = network.controlLinks.filter { now - $0.lastHeard < Self.recently }.map(\.key.node)
       let answer = fence.update { $0?.answer(to: caller, as: network.node, connected: connected, now: now) }
-      guard let answer else { return call.fail(GRPCStatus(.unavailable, "this member has no group yet")) }
+      guard var answer else { return call.fail(GRPCStatus(.unavailable, "this member has no group yet")) }
+      if let replica = peers.replica, replica.health.readRefusal == nil {
+        let raft = replica.raft
+        answer.last = EntryID(raft.lastIndex, term: raft.lastTerm)
+      }
       let isMember = call.caller.rights.allows(Permission(.node))
       call.respond(SuccessionResponse(isMember ? answer : answer.forFormerMember).encode())
     } catch {
@@ -211,12 +215,14 @@ extension MemberFence {
     }
     let rejoin =
       "It refuses clients, and keeps its data. To use it again, start it with an empty data directory, and add it to that group."
-    guard succession[group].map(succession.isVoid) != true else {
-      return Alarm(.critical, problem, remedy: "It was forced from a member that had been removed. \(rejoin)")
-    }
+    let id = succession.idToForce(group)
+    // A group no longer calls a member that it has removed, so nothing can fence it.
+    let effect =
+      id == group
+      ? "That group has removed the forced member, and will not be fenced: stop its members first, and add them again empty."
+      : "That fences the other group, and takes all that was written there out of service."
     let undo =
-      "If this site's data is the one to keep, restart one fenced member with `--force-new-group \(successor.group)` instead, "
-      + "which fences that group, and takes all that was written there out of service."
+      "If this site's data is the one to keep, restart one fenced member with `--force-new-group \(id)` instead. \(effect)"
     return Alarm(.critical, problem, remedy: "\(rejoin) \(undo)")
   }
 }

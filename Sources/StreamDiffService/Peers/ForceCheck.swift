@@ -12,6 +12,7 @@ struct ForceCheck: Sendable {
   private let directory: DirectoryID
   private let members: GroupMembers
   private let saved: GroupSuccession
+  private let last: EntryID
 
   /// - Returns: `nil` if there is nothing to force. `LostGroup.leave` then reports a mistake in the flag.
   /// - Throws: `StorageError`, also for a refusal.
@@ -27,7 +28,8 @@ struct ForceCheck: Sendable {
     let heard = await answers
     do throws(ForcePlan.Refusal) {
       return try ForcePlan(
-        naming: named, by: check.directory, in: check.members, saved: check.saved, answers: heard,
+        naming: named, by: check.directory, in: check.members, last: check.last, saved: check.saved,
+        answers: heard,
         isInPlace: isInPlace, time: UnixTime.milliseconds)
     } catch {
       throw StorageError(.foreign, path: configuration.directory, error.description)
@@ -47,8 +49,9 @@ struct ForceCheck: Sendable {
       .withoutUnfinishedForcing(by: directory, of: noted.group)
     guard members[directory] != nil else { return nil }
     // The flag may stay in a unit file.
-    let isCurrent = named == noted.group || named == saved.successor(of: noted.group)?.group
+    let isCurrent = named == noted.group || named == saved.idToForce(noted.group)
     guard try isCurrent || !data.leftGroups(files).contains(named) else { return nil }
+    last = try LostGroup.lastEntry(in: data, files, segmentBytes: configuration.limits.segmentBytes)
   }
 
   private func answers(until deadline: ContinuousClock.Instant, _ dialer: Dialer) async -> [SuccessionAnswer]

@@ -7,8 +7,8 @@ final class GroupFence: Sendable {
   private struct State {
     /// `nil` while the group forms.
     var fence: MemberFence?
-    /// `GroupStanding.text`, and the part of it that a client repeats.
-    var texts: (standing: String, succession: String)?
+    /// The metadata of its `GroupStanding`, and the part of that which a client repeats.
+    var texts: (standing: [HeaderField], succession: String)?
     /// The last other text with which a client was admitted. A fleet's clients mostly send the same one.
     var admitted: String?
     var isStopped: Bool = false
@@ -26,7 +26,7 @@ final class GroupFence: Sendable {
   var current: MemberFence? { state.withLock { $0.fence } }
   var successor: GroupSuccession.Record? { state.withLock { $0.fence?.successor } }
   var isFenced: Bool { state.withLock { $0.fence?.successor != nil } }
-  var standingText: String? { state.withLock { $0.texts?.standing } }
+  var standing: [HeaderField] { state.withLock { $0.texts?.standing ?? [] } }
 
   /// Whether the member may serve clients now.
   var isOpen: Bool { state.withLock { $0.fence?.successor == nil && !holds($0) } }
@@ -41,7 +41,10 @@ final class GroupFence: Sendable {
       let before = state.fence?.succession
       let value = body(&state.fence)
       if let fence = state.fence, fence.succession != before {
-        state.texts = (fence.standing.text, fence.succession.text)
+        var fields = [HeaderField(GroupStanding.field, fence.standing.text)]
+        let sites = fence.succession.sites.joined(separator: " ")
+        if !sites.isEmpty { fields.append(HeaderField(GroupStanding.sitesField, sites)) }
+        state.texts = (fields, fence.succession.text)
         state.admitted = nil
       }
       return value
@@ -65,14 +68,13 @@ final class GroupFence: Sendable {
   func refusal(ofClientWith metadata: Metadata) -> RPCError? {
     guard let text = metadata[GroupStanding.field],
       state.withLock({ $0.texts?.succession != text && $0.admitted != text }),
-      let fence = current, var memory = GroupSuccession(text: text)
+      let fence = current, let memory = GroupSuccession(text: text)
     else { return nil }
-    memory.learn(from: fence.standing)
-    guard let successor = memory.successor(of: fence.group) else {
+    guard let successor = state.withLock({ $0.fence?.successor(knownTo: memory, now: now) }) else {
       state.withLock { $0.admitted = text }
       return nil
     }
-    let message = "group \(successor.group) has superseded this member's group \(fence.group)"
+    let message = "group \(successor) has superseded this member's group \(fence.group)"
     return .status(GRPCStatus(.unavailable, message, reason: .superseded), trailers: RPCError.notApplied)
   }
 

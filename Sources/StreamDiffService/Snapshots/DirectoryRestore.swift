@@ -158,6 +158,7 @@ public enum DirectoryRestore {
         do { for name in histories.keys { try view.checkVersions(of: name) } } catch {
           throw failure(ofVersions: error)
         }
+        try write(source.topModes, to: store, at: base)
       }
     } catch {
       // Its background threads would otherwise write while the directory is removed.
@@ -166,6 +167,23 @@ public enum DirectoryRestore {
     }
     try await FileThreads.run { () throws in try store.close() }
     return result
+  }
+
+  /// Records the private directories of a backup that lacks the reserved keyspace. Blocks.
+  private static func write(_ modes: [KeyspaceName: TopMode], to store: StateStore, at base: EntryID) throws {
+    guard !modes.isEmpty else { return }
+    let transaction = try store.transaction()
+    let reserved = try transaction.createKeyspace(.reserved, kind: .plain)
+    var hasher = SHA256()
+    for (name, mode) in modes {
+      var history = TopModeHistory()
+      history.set(mode, from: 0)
+      let (key, value) = (TopModeHistory.key(of: name), history.encoded)
+      let digest = EntryDigest.of(key: key, value: value, using: &hasher)
+      try transaction.put(key: key.span, value: value.span, digest: digest, in: reserved)
+    }
+    try store.commit(transaction, appliedIndex: base.index, term: base.term)
+    _ = try store.refreshedView()
   }
 
   /// Names the way past a version that is damaged.

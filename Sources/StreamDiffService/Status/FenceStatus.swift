@@ -11,6 +11,7 @@ extension Membership {
       .gauge("group_generation", "How many forced groups precede or include this one."),
       fence.succession[fence.group]?.rank.generation ?? 0)
     if let alarm = fence.alarm(on: replica, as: network.node) { report.alarm(alarm) }
+    if fence.isRefused(now: self.fence.now) { report.alarm(.refused(fence.group.description)) }
     for straggler in fence.stragglers { report.alarm(straggler.alarm) }
   }
 }

@@ -31,7 +31,7 @@ package struct Dialer: Sendable {
     self.loops = loops
   }
 
-  /// Makes a client's dialer, reading its TLS files if it has any, and its `GroupMemory`.
+  /// Makes a client's dialer, with a `GroupMemory`, and reads its TLS files if it has any.
   package init(allowsCleartext: Bool, files: TLSFiles?) throws(ClientFailure) {
     let silent = Logger(label: "streamdiff.client") { _ in SwiftLogNoOpLogHandler() }
     let tls: TLSCredentials?

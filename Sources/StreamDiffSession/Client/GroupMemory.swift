@@ -20,9 +20,8 @@ package final class GroupMemory: Sendable {
   }
 
   private struct State {
-    var known: GroupSuccession
-    /// The files that are damaged, until a warning has named them.
-    var damaged: [String]
+    var store: GroupStore
+    var known: GroupSuccession = GroupSuccession()
     var links: [Link] = []
     var linkCount: Int = 0
     /// The groups that only this client knows to be superseded, and that it has refused.
@@ -36,28 +35,29 @@ package final class GroupMemory: Sendable {
     var saving: Task<Void, Never>?
   }
 
-  private let store: GroupStore
   private let state: Mutex<State>
 
-  /// Reads the saved knowledge. Blocks.
-  init(from store: GroupStore) {
-    let saved = store.load()
-    self.store = store
-    state = Mutex(State(known: saved.known, damaged: saved.damaged))
-  }
+  init(from store: GroupStore) { state = Mutex(State(store: store)) }
 
-  var known: GroupSuccession { state.withLock { $0.known } }
-
-  /// Sets who is told of a file that is damaged, or cannot be saved.
-  package func warn(by warn: @escaping @Sendable (String) -> Void) {
-    let damaged = state.withLock { state in
-      state.warn = warn
-      return exchange(&state.damaged, with: [])
+  /// Reads what is saved for a client's servers. Blocks.
+  func recall(_ servers: [ServerAddress]) {
+    let sites = servers.map { GroupSuccession.site(at: $0.description) }
+    let (damaged, warn) = state.withLock { state -> ([String], @Sendable (String) -> Void) in
+      guard !state.store.sites.isSuperset(of: sites) else { return ([], state.warn) }
+      state.store.sites.formUnion(sites)
+      let saved = state.store.load()
+      state.known = state.known.merging(saved.known)
+      return (saved.damaged, state.warn)
     }
     for path in damaged {
       warn("ignoring the damaged record of forced groups in \(PathText.display(path)): delete it")
     }
   }
+
+  var known: GroupSuccession { state.withLock { $0.known } }
+
+  /// Sets who is told of a file that is damaged, or cannot be saved.
+  package func warn(by warn: @escaping @Sendable (String) -> Void) { state.withLock { $0.warn = warn } }
 
   package func setLossPolicy(_ policy: LossPolicy) { state.withLock { $0.lossPolicy = policy } }
 
@@ -86,9 +86,11 @@ package final class GroupMemory: Sendable {
     }
     guard let standing = claim.standing.flatMap({ GroupStanding(text: $0) }) ?? listed else { return nil }
     return state.withLock { state in
-      let before = store.savedPart(of: state.known)
+      let before = state.store.savedPart(of: state.known)
       state.known.learn(from: standing)
-      if state.savesNews, store.savedPart(of: state.known) != before { save(&state) }
+      let sites = claim.sites?.split(separator: " ").prefix(GroupSuccession.maximumSites) ?? []
+      state.store.sites.formUnion(sites.map(String.init))
+      if state.savesNews, state.store.savedPart(of: state.known) != before { save(&state) }
       // The call on this connection ends with the reason, which closing the connection would hide.
       Self.closeSupersededLinks(of: state, except: link)
       if let index = state.links.firstIndex(where: { $0.id == link }) {
@@ -115,7 +117,7 @@ package final class GroupMemory: Sendable {
   var adviceOnRefusal: String? {
     guard state.withLock({ !$0.refused.isEmpty }) else { return nil }
     let flag = "to go back to that group, run `pull`, `deploy --once` or `mirror` with --accept-loss"
-    let paths = store.paths.map(PathText.display)
+    let paths = state.withLock { $0.store }.paths.map(PathText.display)
     return paths.isEmpty ? flag : "\(flag), or delete \(paths.joined(separator: " and "))"
   }
 
@@ -170,7 +172,7 @@ package final class GroupMemory: Sendable {
   private func change(_ state: inout State, _ body: @escaping @Sendable (GroupStore) throws -> Void) {
     guard state.lossPolicy != .acceptWithoutSaving else { return }
     let (previous, warn) = (state.saving, state.warn)
-    state.saving = Task { [store] in
+    state.saving = Task { [store = state.store] in
       await previous?.value
       do { try await FileThreads.run { try body(store) } } catch {
         warn("cannot save the record of forced groups: \(error); set XDG_STATE_HOME to a writable directory")

@@ -3,15 +3,24 @@ import StreamDiffCore
 /// Saves what a client knows of forced groups, beside its `AddressStore`. Calls block.
 ///
 /// Each CA has its own file, because a server may speak only for the groups that share its CA. All cleartext servers share one.
+/// A forcing goes into a file for each of the group's addresses instead, because a clone has the CA and the ids of its original.
 struct GroupStore: Sendable {
   private let directories: [PrivateDirectory] = AddressStore.directories(suffix: ".groups")
-  private let names: [Digest]
+  private let authorities: [Digest]
   private let isCleartext: Bool
+  /// Each is a `GroupSuccession.site(at:)`.
+  var sites: Set<String> = []
 
   /// - Parameter authorities: the digests of the CAs; empty for cleartext.
   init(authorities: [Digest]) {
     isCleartext = authorities.isEmpty
-    names = isCleartext ? [SHA256.digest(Array("cleartext".utf8))] : authorities
+    self.authorities = isCleartext ? [SHA256.digest(Array("cleartext".utf8))] : authorities
+  }
+
+  private var names: [Digest] { authorities + siteNames }
+
+  private var siteNames: [Digest] {
+    authorities.flatMap { authority in sites.sorted().map { SHA256.digest(authority.bytes + $0.utf8) } }
   }
 
   /// The files that exist.
@@ -43,7 +52,9 @@ struct GroupStore: Sendable {
     for directory in directories {
       do {
         return try directory.withLock {
-          for name in names { try write(savedPart(of: known), as: name, in: directory) }
+          for name in known.hasForcing ? siteNames : authorities {
+            try write(savedPart(of: known), as: name, in: directory)
+          }
         }
       } catch {
         failure = failure ?? error

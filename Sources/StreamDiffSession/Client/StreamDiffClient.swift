@@ -37,6 +37,7 @@ public final class StreamDiffClient: Sendable {
     guard !servers.isEmpty else {
       throw ClientFailure(.refused, "the list of servers is empty: name at least one")
     }
+    dialer.memory?.recall(servers)
     connection = try FailoverConnection(
       servers, addressBook: addressBook, dialer: dialer, isPatient: isPatient, notify: notify)
     reads =

@@ -7,12 +7,15 @@ package struct GroupCheck: Sendable {
   package struct Claim: Equatable, Sendable {
     /// The text of a `GroupStanding`.
     package let standing: String?
+    /// The value of `GroupStanding.sitesField`.
+    package let sites: String?
     /// The text of an `AddressList`.
     package let addresses: String?
 
     /// - Returns: `nil` if the head names no group.
     init?(_ fields: [HeaderField]) {
       standing = fields[first: GroupStanding.field]
+      sites = fields[first: GroupStanding.sitesField]
       addresses = fields[first: AddressSource.field]
       guard standing != nil || addresses != nil else { return nil }
     }

@@ -12,12 +12,12 @@ package struct AddressSource: Sendable {
   let refusal: @Sendable (GRPCRequestHead) -> RPCError?
   /// Returns `nil` while the server's list may be out of date.
   let list: @Sendable () -> String?
-  /// Returns `GroupStanding.text`; `nil` for a single server.
-  let standing: @Sendable () -> String?
+  /// Returns the metadata of `GroupStanding`; none for a single server.
+  let standing: @Sendable () -> [HeaderField]
 
   package init(
     refusal: @escaping @Sendable (GRPCRequestHead) -> RPCError?, list: @escaping @Sendable () -> String?,
-    standing: @escaping @Sendable () -> String?
+    standing: @escaping @Sendable () -> [HeaderField]
   ) {
     self.standing = standing
     self.refusal = refusal
@@ -26,19 +26,19 @@ package struct AddressSource: Sendable {
 }
 
 extension ServerConnection {
-  /// Comes before the check of roles. A client would take a denial by another group for the answer of its own.
+  /// Comes before the check of roles. A client would take a denial by another group, or by an empty member, for the answer
+  /// of its own group.
   func refusalOfGroup(in head: GRPCRequestHead) -> RPCError? {
     guard caller.identity != nil || shared.access == nil else { return nil }
-    return shared.router.addresses?.refusal(head)
+    if let refusal = shared.router.addresses?.refusal(head) { return refusal }
+    guard shared.access?.credentials.awaitsGrants == true, caller.isUnknownToken else { return nil }
+    let status = shared.router.otherwise?() ?? GRPCStatus(.unavailable, "this member has no tokens yet")
+    return .status(status, trailers: RPCError.notApplied)
   }
 
   /// Adds the group's standing to the head of a response or a refusal, if the caller has asked for it.
   func addingStanding(to head: [HeaderField], for request: GRPCRequestHead) -> [HeaderField] {
-    guard request.metadata[GroupStanding.field] != nil, let standing = shared.router.addresses?.standing()
-    else {
-      return head
-    }
-    return head + [HeaderField(GroupStanding.field, standing)]
+    request.metadata[GroupStanding.field] == nil ? head : head + (shared.router.addresses?.standing() ?? [])
   }
 
   /// Adds the group's addresses to the head of a response, if the caller has asked for them and may make the call.

@@ -40,6 +40,9 @@ package final class Caller: Sendable, CustomStringConvertible {
   /// Whether this caller may go on with all calls that were admitted for `earlier`.
   func covers(_ earlier: Caller) -> Bool { rights.covers(earlier.rights) && (mayGreet || !earlier.mayGreet) }
 
+  /// Whether the caller has a token that this server has neither granted nor revoked.
+  var isUnknownToken: Bool { rights == Rights() && TokenName(name) != nil }
+
   var name: String { identity?.description ?? "a cleartext client" }
   package var description: String { identity == nil ? name : "\(name) (\(rights))" }
 

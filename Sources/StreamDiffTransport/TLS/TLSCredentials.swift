@@ -15,6 +15,7 @@ package final class TLSCredentials: Sendable {
     var roles: RolesFile
     var tokenDigest: UInt64
     var bars: KeyBars = KeyBars()
+    var awaitsGrants: Bool = false
     var reloadProblems: [String] = []
     var finding: RenewalCheck.Finding?
     var reloads: UInt64 = 0
@@ -221,6 +222,12 @@ package final class TLSCredentials: Sendable {
 
   package var tokenVerifier: TokenVerifier { TokenVerifier(contexts.authorities) }
   package var tokenDigest: UInt64 { state.withLock { $0.tokenDigest } }
+
+  /// Whether this is a new member that has yet to receive the group's grants. It then denies no unknown token.
+  package var awaitsGrants: Bool {
+    get { state.withLock { $0.awaitsGrants } }
+    set { state.withLock { $0.awaitsGrants = newValue } }
+  }
 
   /// Replaces the verified records that apply beside the roles file. Blocks.
   package func use(replicated records: [TokenRecord]) {

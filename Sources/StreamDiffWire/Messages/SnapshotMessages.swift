@@ -112,6 +112,10 @@ package struct ViewResponse: WireMessage {
       var view = LeasedView(
         lease: try ProtoCoding.string(message.lease, "lease", limit: 64), manifest: manifest, origin: origin,
         keptVersions: kept, isComplete: message.complete != 0)
+      for (position, keyspace) in manifest.keyspaces.prefix(message.n_top_modes).enumerated()
+      where message.top_modes[position] != 0 {
+        view.topModes[keyspace.name] = TopMode(ofDirectory: UInt16(message.top_modes[position] & 0o777))
+      }
       for position in 0..<message.n_versions {
         guard let versions = message.versions[position]?.pointee,
           let name = KeyspaceName(try ProtoCoding.string(versions.keyspace, "keyspace"))
@@ -136,6 +140,9 @@ package struct ViewResponse: WireMessage {
       $0.origin = $1.bytes(view.origin.encode())
       $0.n_keep = view.manifest.keyspaces.count
       $0.keep = $1.array(copying: view.manifest.keyspaces.map { UInt32(view.keptVersions[$0.name] ?? 0) })
+      $0.n_top_modes = view.manifest.keyspaces.count
+      $0.top_modes = $1.array(
+        copying: view.manifest.keyspaces.map { UInt32(view.topModes[$0.name]?.bits ?? 0) })
       let versions = view.lastVersions.sorted { $0.key < $1.key }
       $0.n_versions = versions.count
       $0.versions = $1.messages(versions, streamdiff__v1__view_versions__init) { message, entry, arena in

@@ -41,6 +41,8 @@ package struct SuccessionResponse: WireMessage {
       answer.succession = succession
       answer.connected = [UInt64](message.connected, count: message.n_connected).map { NodeID($0) }
       answer.hasAsked = message.has_asked != 0
+      answer.last = EntryID(
+        try ProtoCoding.index(message.last_index, "last_index"), term: Term(message.last_term))
       return Self(answer)
     }
   }
@@ -55,6 +57,8 @@ package struct SuccessionResponse: WireMessage {
       message.n_connected = answer.connected.count
       message.connected = arena.array(copying: answer.connected.map(\.rawValue))
       message.has_asked = answer.hasAsked ? 1 : 0
+      message.last_index = answer.last.index.rawValue
+      message.last_term = answer.last.term.rawValue
     }
   }
 }

@@ -5,7 +5,7 @@ import StreamDiffService
 import StreamDiffTransport
 
 /// `invite --member`: prints the line for `init --join`, waits for that host, and then adds it. It promotes the
-/// member unless that is to stay a learner.
+/// member unless that is to be a learner, or is one already.
 ///
 /// Each step can be repeated, so a second run continues an interrupted one.
 ///
@@ -53,7 +53,8 @@ struct MemberInvitation {
 
     let name = "member \(node.rawValue) (\(address))"
     let present = members.first { $0.nodeID == node.rawValue && !$0.isUnreachable }
-    if present?.role == "voter" || isLearner && present?.state == PeerStatus.Condition.follower.rawValue {
+    let staysLearner = try staysLearner(node, in: members)
+    if present?.role == "voter" || staysLearner && present?.state == PeerStatus.Condition.follower.rawValue {
       Output.note("\(name) is a member already, so the line renews its certificate\n")
       if isLearner, present?.role == "voter" { warnOfVote(of: node) }
       return
@@ -79,11 +80,33 @@ struct MemberInvitation {
     if let setup {
       try noteMembership(of: setup, in: group + [PeerAddress(node: node, address: "\(address)")])
     }
-    if isLearner { return try await awaitStandby(node, called: name, through: known) }
+    if staysLearner { return try await awaitStandby(node, called: name, through: known) }
     Output.note("added \(name), which votes once it has the group's data\n")
     try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
+    unlink(promotionMark(of: node))
     reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
     if others.count == 1 { warnOfOlderTokens(naming: others[0]) }
+  }
+
+  /// An empty file that tells an interrupted invitation from the renewal of a standby.
+  private func promotionMark(of node: NodeID) -> String {
+    "\(directory)/invitations/\(node.rawValue).promote"
+  }
+
+  private func staysLearner(_ node: NodeID, in members: [ServerStatus.Member]) throws -> Bool {
+    let mark = promotionMark(of: node)
+    let role = members.first { $0.nodeID == node.rawValue }?.role
+    if isLearner || role == "voter" {
+      unlink(mark)
+    } else if role == nil {
+      try CredentialFile.replace(mark, [], access: .init(mode: 0o644))
+    } else if role == "learner", !PathText.exists(mark) {
+      Output.note(
+        "member \(node.rawValue) stays a learner; `streamdiff member promote \(node.rawValue)` lets it vote\n"
+      )
+      return true
+    }
+    return isLearner
   }
 
   /// Returns once a learner has every entry that the leader had at some time after the addition.

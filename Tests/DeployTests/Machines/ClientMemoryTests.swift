@@ -15,7 +15,8 @@ import StreamDiffDeploy
   init() throws {
     let plan = try #require(
       try ForcePlan(
-        naming: Self.east.group, by: Self.member.directory, in: Self.east, saved: GroupSuccession(),
+        naming: Self.east.group, by: Self.member.directory, in: Self.east, last: .zero,
+        saved: GroupSuccession(),
         answers: [],
         isInPlace: true, time: 1000))
     var all = plan.succession(

@@ -37,7 +37,8 @@ extension EntryPoints {
     let member = GroupMember(node: NodeID(1), directory: DirectoryID(high: 2, low: 1), address: "a:1")
     let former = GroupMembers(group: GroupID(high: 1, low: 1), members: [member])
     let plan = try? ForcePlan(
-      naming: former.group, by: member.directory, in: former, saved: GroupSuccession(), answers: [],
+      naming: former.group, by: member.directory, in: former, last: .zero, saved: GroupSuccession(),
+      answers: [],
       isInPlace: true, time: 1000)
     let next = GroupMembers(group: GroupID(high: 1, low: 2), version: 1, members: [member])
     let last = EntryID(LogIndex(9), term: Term(2))

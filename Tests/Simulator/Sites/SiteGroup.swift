@@ -13,6 +13,8 @@ final class SiteGroup {
     let clock = VirtualClock()
     /// What its time of day is ahead of the others', in milliseconds.
     var skew: UInt64 = 0
+    /// The addresses of a clone, from `--readdress`.
+    fileprivate var override: AddressOverride?
     fileprivate(set) var process: VirtualProcess?
     fileprivate(set) var fence: MemberFence?
     fileprivate var links: VirtualLinks?
@@ -144,11 +146,30 @@ final class SiteGroup {
     return host
   }
 
+  /// Adds a stopped copy of a host, for which all members have other addresses.
+  func clone(_ original: Host) -> Host {
+    let addresses = hosts.map { PeerAddress(node: $0.entry.node, address: "clone-\($0.address)") }
+    let host = Host(original.entry, at: "clone-\(original.address)", on: original.disk.copy())
+    host.override = AddressOverride(group: first, addresses: addresses)
+    hosts.append(host)
+    return host
+  }
+
+  /// What `check` prints of a stopped host.
+  func lastEntry(of host: Host) throws -> EntryID {
+    let directory = try DataDirectory(Self.directory, fileSystem: host.disk)
+    return try LostGroup.lastEntry(in: directory, host.disk, segmentBytes: Self.segmentBytes)
+  }
+
+  func isRefused(_ host: Host) -> Bool { host.fence?.isRefused(now: simulation.now) ?? false }
+
   /// Restarts a host with `--force-new-group`. After a refusal it stays down.
-  /// - Parameter named: `nil` for the host's own group.
+  /// - Parameters:
+  ///   - named: `nil` for the host's own group.
+  ///   - comparesLogs: `false` stands for an operator who stops the members with newer logs for that moment.
   /// - Throws: also `ForcePlan.Refusal`.
   @discardableResult
-  func force(_ host: Host, naming named: GroupID? = nil) throws -> GroupID {
+  func force(_ host: Host, naming named: GroupID? = nil, comparesLogs: Bool = false) throws -> GroupID {
     stop(host)
     let members = try notedMembers(of: host)
     var known = try DataDirectory.succession(in: Self.directory, host.disk)
@@ -157,20 +178,24 @@ final class SiteGroup {
       answer(at: $0, to: host, of: members.group)
     }
     let time = host.skew + UInt64(simulation.now / .milliseconds(1))
+    let last = comparesLogs ? try lastEntry(of: host) : EntryID(.maximum, term: Term(.max))
     let plan = try ForcePlan(
-      naming: named ?? members.group, by: host.entry.directory, in: members, saved: known, answers: answers,
+      naming: named ?? members.group, by: host.entry.directory, in: members, last: last, saved: known,
+      answers: answers,
       isInPlace: true, time: time)
     let group = GroupID(using: &random)
     let next = try LostGroup.leave(
       members.group, DataDirectory(Self.directory, fileSystem: host.disk), configuration(of: host),
-      plan: plan,
+      address: host.override == nil ? nil : host.address, plan: plan,
       drawing: { group })
     guard plan != nil, next != nil else { throw Broken("\(host.address) was not forced") }
     try start(host, isForced: true)
     return group
   }
 
-  func remove(_ host: Host) throws {
+  /// - Parameter site: the hosts that carry it out; by default all.
+  func remove(_ host: Host, in site: [Host]? = nil) throws {
+    let hosts = site ?? hosts
     let isListed = { (other: Host) in other.process?.replica.status.members?[host.entry.directory] != nil }
     try run(until: "the removal of \(host.address)") {
       guard let process = hosts.first(where: \.leads)?.process else { return false }
@@ -184,7 +209,7 @@ final class SiteGroup {
   private func notedMembers(of host: Host) throws -> GroupMembers {
     let directory = try DataDirectory(Self.directory, fileSystem: host.disk)
     guard let members = try directory.notedMembers(host.disk) else { throw Broken("a host has no members") }
-    return members
+    return host.override?.applied(to: members) ?? members
   }
 
   private func configuration(of host: Host) -> ReplicaConfiguration {
@@ -283,7 +308,12 @@ final class SiteGroup {
       return nil
     }
     let connected = connections(of: callee)
-    return callee.fence?.answer(to: group, as: callee.entry.node, connected: connected, now: simulation.now)
+    var answer = callee.fence?.answer(
+      to: group, as: callee.entry.node, connected: connected, now: simulation.now)
+    if let raft = callee.process?.replica.status.raft {
+      answer?.last = EntryID(raft.lastIndex, term: raft.lastTerm)
+    }
+    return answer
   }
 
   private func hear(_ answer: SuccessionAnswer?, at address: String, asked: Duration, on host: Host) throws {
@@ -310,6 +340,7 @@ final class SiteGroup {
       freshWrites[fence.group, default: 0] += 1
       guard clients[client].memory.admits(standing) else {
         rememberedRefusals += 1
+        _ = host.fence?.successor(knownTo: clients[client].memory, now: simulation.now)
         continue
       }
       let memory = clients[client].memory

@@ -5,6 +5,7 @@ import StreamDiffStorage
 /// What happens to a group on two sites. At the end of each history all hosts reach each other, and one group must serve.
 package enum SiteHistory: CaseIterable, Sendable {
   case lost, frozen, cutOneWay, twoSurvivors, removedMember, eastAgain, drill, random
+  case staleSurvivor, stoppedSuccessor, removedSuccessor, clone
 
   /// - Throws: `Broken` if a rule does not hold.
   package func run(seed: Seed) throws {
@@ -20,6 +21,10 @@ package enum SiteHistory: CaseIterable, Sendable {
       case .eastAgain: try sites.forceEastAgain()
       case .drill: try sites.drill()
       case .random: try sites.forceAtRandom()
+      case .staleSurvivor: try sites.forceStaleSurvivor()
+      case .stoppedSuccessor: try sites.stopSuccessor()
+      case .removedSuccessor: try sites.removeSuccessor()
+      case .clone: try sites.forceClone()
       }
     try sites.settle(expecting: expected)
   }
@@ -115,6 +120,80 @@ extension SiteGroup {
     return first
   }
 
+  fileprivate func forceStaleSurvivor() throws -> GroupID? {
+    stop(west[0])
+    try awaitWrites(in: first)
+    for host in east { stop(host) }
+    try run(for: .seconds(1))
+    let newer = ForcePlan.Refusal.newerLog(west[1].entry.node, address: west[1].address)
+    try requireRefusal(toForce: west[0], comparesLogs: true) { $0 == newer }
+    try start(west[0])
+    return try force(west[1], comparesLogs: true)
+  }
+
+  /// The clients follow the west, which is stopped before the east hears of it.
+  fileprivate func stopSuccessor() throws -> GroupID? {
+    isolate(west)
+    let mistake = try force(west[0])
+    try awaitWrites(in: mistake)
+    for host in west { stop(host) }
+    heal()
+    try run(until: "the east's alarm") { east.contains(where: isRefused) }
+    try require(!east.contains(where: \.isFenced), "a client has fenced the east")
+    for host in east { stop(host) }
+    let logs = try east.map { (host: $0, last: try lastEntry(of: $0)) }
+    guard let host = logs.max(by: { ($0.last.term, $0.last.index) < ($1.last.term, $1.last.index) })?.host
+    else { throw Broken("the east has no host") }
+    var group = try force(host, comparesLogs: true)
+    try run(until: "the clients' answer") { isRefused(host) || !acknowledgedKeys(in: group).isEmpty }
+    if isRefused(host) {
+      // The two forced groups are siblings, which the clocks order. The alarm comes back, and its command then always wins.
+      try require(host.skew < west[0].skew, "the clients refuse a later forcing")
+      group = try force(host, comparesLogs: true)
+    }
+    try awaitWrites(in: group)
+    try requireWrites(of: first, on: host)
+    return group
+  }
+
+  /// The east removes the forced member while the two sites are apart.
+  fileprivate func removeSuccessor() throws -> GroupID? {
+    stop(west[1])
+    isolate(west)
+    let host = west[0]
+    let successor = try force(host)
+    try awaitWrites(in: successor)
+    try remove(host, in: east)
+    heal()
+    try run(until: "the west's fence") { host.isFenced }
+    try awaitWrites(in: first)
+    for host in east { stop(host) }
+    let group = try force(host, naming: host.fence?.succession.idToForce(successor), comparesLogs: true)
+    try awaitWrites(in: group)
+    try requireWrites(of: successor, on: host)
+    return group
+  }
+
+  /// A client saves a failover for the sites that the server names, so those of a clone must be others.
+  fileprivate func forceClone() throws -> GroupID? {
+    let originals = Set(hosts.map { GroupSuccession.site(at: $0.address) })
+    stop(west[1])
+    let host = clone(west[1])
+    try start(west[1])
+    let rehearsal = try force(host)
+    try run(until: "a leader of the clone") { host.leads }
+    let known = host.fence?.succession ?? GroupSuccession()
+    try require(known.successor(of: first)?.group == rehearsal, "the clone has not failed over")
+    try require(
+      known.sites.count == 5 && originals.isDisjoint(with: known.sites), "it names the original's sites")
+    try awaitWrites(in: first)
+    stop(host)
+    for host in east + west { stop(host) }
+    let survivor = try force(west[0])
+    try require(west[0].fence?.succession.sites == originals.sorted(), "a failover omits a site")
+    return survivor
+  }
+
   fileprivate func forceAtRandom() throws -> GroupID? {
     for _ in 0..<12 {
       let host = hosts[random.below(hosts.count)]
@@ -143,10 +222,13 @@ extension SiteGroup {
     try require(group == expected ?? group, "the wrong group serves")
     try awaitWrites(in: group)
     try require(!hosts.contains { $0.isFenced && $0.leads }, "a fenced member leads")
-    let keys = acknowledgedKeys(in: group)
-    guard let leader = (east + west).first(where: \.leads)?.process else { throw Broken("nobody leads") }
-    for key in keys {
-      guard case .found = try leader.replica.store.get(key, in: .default) else {
+    guard let leader = (east + west).first(where: \.leads) else { throw Broken("nobody leads") }
+    try requireWrites(of: group, on: leader)
+  }
+
+  private func requireWrites(of group: GroupID, on host: Host) throws {
+    for key in acknowledgedKeys(in: group) {
+      guard case .found? = try host.process?.replica.store.get(key, in: .default) else {
         throw Broken("an acknowledged write is lost")
       }
     }
@@ -160,8 +242,10 @@ extension SiteGroup {
     }
   }
 
-  private func requireRefusal(toForce host: Host, _ isExpected: (ForcePlan.Refusal) -> Bool) throws {
-    do { try force(host) } catch let refusal as ForcePlan.Refusal {
+  private func requireRefusal(
+    toForce host: Host, comparesLogs: Bool = false, _ isExpected: (ForcePlan.Refusal) -> Bool
+  ) throws {
+    do { try force(host, comparesLogs: comparesLogs) } catch let refusal as ForcePlan.Refusal {
       return try require(isExpected(refusal), "another refusal: \(refusal)")
     }
     throw Broken("\(host.address) was forced")

@@ -56,19 +56,12 @@ COMPOSED = {
             "Upgrade it to the former release first, and then to this one.",
         )
     ],
-    "It was forced from a member": [
-        Alarm(
-            "critical",
-            "member … is fenced: group … is superseded by …, which lacks … of this member's log entries",
-            "It was forced from a member that had been removed. Empty its data directory, and add it again.",
-        )
-    ],
     r"\(rejoin) \(undo)": [
         Alarm(
             "critical",
             "member … is fenced: group … is superseded by …, which lacks … of this member's log entries",
             "Start it with an empty data directory, and add it to that group. If this site's data is the one to keep, "
-            "restart one fenced member with `--force-new-group` and that group's id instead.",
+            "restart one fenced member with `--force-new-group` and the id that the alarm names instead.",
         )
     ],
     "serverTooOld": [

@@ -3,6 +3,7 @@
 import json
 import re
 
+from background_command import BackgroundCommand
 from initialized_server import command
 from streamdiff_tools import wait_until
 from two_sites import TwoSites
@@ -20,7 +21,8 @@ def test_a_standby_takes_over_in_a_planned_move(tmp_path):
 
         renewal = ("invite", "--member", west.public, "--learner", "--setup", east.setup)
         wait_until(lambda: "renews its certificate" in command(*renewal).stderr, 60, "a renewal")
-        assert sites.roles()[2] == "learner"
+        plain = command(*(word for word in renewal if word != "--learner")).stderr
+        assert "`streamdiff member promote 2`" in plain and sites.roles()[2] == "learner"
         assert "nobody would be left" in sites.operate("member", "demote", 1, code=5).stderr
         assert "no member" in sites.operate("member", "demote", 3, code=5).stderr
         sites.operate("member", "promote", 2)
@@ -41,3 +43,17 @@ def test_a_standby_takes_over_in_a_planned_move(tmp_path):
 
 def test_only_a_member_can_be_a_learner():
     assert "--learner needs --member" in command("invite", "shop", "--learner", code=64).stderr
+
+
+def test_a_standby_that_was_down_for_its_renewal_stays_a_learner(tmp_path):
+    with TwoSites(tmp_path) as sites:
+        west = sites.add(sites.west, "--learner")
+        west.stop()
+        wait_until(lambda: "unreachable" in sites.operate("member", "list").stdout, 60, "the loss of contact")
+        words = ("invite", "--member", west.public, "--json", "--setup", sites.east[0].setup)
+        with BackgroundCommand(tmp_path, *words) as invite:
+            invite.wait_until(invite.lines, "the member's line")
+            command("init", "--join", "--setup", west.setup, stdin=invite.lines()[0]["token"])
+            west.start()
+            assert invite.process.wait(120) == 0
+        assert sites.roles() == {1: "voter", 2: "learner"}

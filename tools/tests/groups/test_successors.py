@@ -125,8 +125,7 @@ def test_a_client_without_a_token_remembers_the_survivor(group, tmp_path, monkey
     second.start()
     assert "has superseded" in run("put", "flag", "stale", server=first, codes=(4,)).stderr
     refusal = run("get", "flag", "--consistency=local", server=first, codes=(4,)).stderr
-    (saved,) = tmp_path.glob("state/streamdiff/addresses/*.groups")
-    assert str(saved) in refusal
+    (saved,) = (path for path in tmp_path.glob("state/streamdiff/addresses/*.groups") if str(path) in refusal)
     saved.write_bytes(saved.read_bytes()[:-2])
     fresh = eventually("get", "flag", server=first)
     assert fresh.stdout == "on" and "damaged record of forced groups" in fresh.stderr

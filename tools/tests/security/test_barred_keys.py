@@ -146,3 +146,32 @@ def test_a_shared_key_stays_valid(tmp_path):
         eventually("put", "key", "needs both members", server=group)
         remaining = next(each for each in group.replicas if each is not leaving)
         eventually("get", "key", *authority["node"].flags, server=remaining)
+
+
+@pytest.mark.parametrize("kind", ["export", "repository"])
+def test_a_restore_keeps_the_bars(tmp_path, kind):
+    with TwoSites(tmp_path) as sites:
+        (first,) = sites.east
+        leaving, staying = (sites.add(sites.west, "--learner") for _ in range(2))
+        sites.await_agreement()
+        leaving.kill()
+        sites.operate("member", "remove", leaving.node)
+        backup = tmp_path / "backup"
+        if kind == "export":
+            sites.operate("snapshot", "export", backup)
+        else:
+            command("repo", "init", backup)
+            sites.operate("repo", "backup", backup, "--all")
+        staying.kill()
+        first.empty()
+        command("init", "--restore", backup, "--setup", first.setup)
+        first.start()
+        assert not key_reads(first, leaving.setup) and key_reads(first, staying.setup)
+
+        # The bar outlasts the growth into a group, until its host is added.
+        for member in (staying, leaving):
+            assert not key_reads(first, leaving.setup)
+            member.empty()
+            member.start()
+            sites.operate("member", "add", f"{member.node}={member.public}")
+        wait_until(lambda: key_reads(first, leaving.setup), 60, "the end of the bar")

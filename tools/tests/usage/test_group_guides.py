@@ -151,6 +151,9 @@ def test_a_machine_follows_a_failover_a_failback_and_an_undone_failover() -> Non
         reader.type("web-1", "streamdiff deploy shop /srv/shop --service --interval 1s")
         reader.wait("web-1", "grep Spring /srv/shop/current/index.html")
         reader.follow("Add a standby")
+        # No member's roles.conf but that of east-1 has this token, so an emptied member does not know it.
+        reader.type("east-1", "streamdiff invite --operator --name later")
+        reader.type("laptop", "streamdiff login")
         reader.follow("Move as planned")
 
         reader.settle(leader=1)

@@ -1260,7 +1260,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__succession_request__descriptor 
   (ProtobufCMessageInit) streamdiff__v1__succession_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__succession_response__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__succession_response__field_descriptors[7] =
 {
   {
     "group",
@@ -1322,18 +1322,44 @@ static const ProtobufCFieldDescriptor streamdiff__v1__succession_response__field
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "last_index",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, last_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last_term",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SuccessionResponse, last_term),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__succession_response__field_indices_by_name[] = {
   3,   /* field[3] = connected */
   0,   /* field[0] = group */
   4,   /* field[4] = has_asked */
+  5,   /* field[5] = last_index */
+  6,   /* field[6] = last_term */
   1,   /* field[1] = node_id */
   2,   /* field[2] = succession */
 };
 static const ProtobufCIntRange streamdiff__v1__succession_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__succession_response__descriptor =
 {
@@ -1343,7 +1369,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__succession_response__descriptor
   "Streamdiff__V1__SuccessionResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SuccessionResponse),
-  5,
+  7,
   streamdiff__v1__succession_response__field_descriptors,
   streamdiff__v1__succession_response__field_indices_by_name,
   1,  streamdiff__v1__succession_response__number_ranges,

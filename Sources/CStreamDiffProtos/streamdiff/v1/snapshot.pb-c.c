@@ -766,7 +766,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descriptors[7] =
 {
   {
     "view",
@@ -840,19 +840,32 @@ static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "top_modes",
+    7,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__ViewResponse, n_top_modes),
+    offsetof(Streamdiff__V1__ViewResponse, top_modes),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__view_response__field_indices_by_name[] = {
   2,   /* field[2] = complete */
   4,   /* field[4] = keep */
   1,   /* field[1] = lease */
   3,   /* field[3] = origin */
+  6,   /* field[6] = top_modes */
   5,   /* field[5] = versions */
   0,   /* field[0] = view */
 };
 static const ProtobufCIntRange streamdiff__v1__view_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
 {
@@ -862,7 +875,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
   "Streamdiff__V1__ViewResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ViewResponse),
-  6,
+  7,
   streamdiff__v1__view_response__field_descriptors,
   streamdiff__v1__view_response__field_indices_by_name,
   1,  streamdiff__v1__view_response__number_ranges,

@@ -76,6 +76,8 @@ package struct GroupHealth: Sendable {
 
   /// Whether the described group is known to have a successor, although the caller avoids such groups.
   package let isSuperseded: Bool
+  /// Whether neither this client nor the group has contact with a majority of the voters.
+  package private(set) var lacksQuorum: Bool = false
 
   /// - Parameters:
   ///   - answers: by the address that was asked, in the order of the user's list. The first group among them is described.
@@ -125,7 +127,7 @@ package struct GroupHealth: Sendable {
     } else if let survivor {
       add(.unheardSuccessor(survivor.report.group, at: survivor.address))
     } else if isSuperseded {
-      add(.unfenced(first.report.group, at: first.address))
+      add(.refused(first.report.group))
     } else {
       judgeContact()
       collectAlarms()
@@ -146,6 +148,8 @@ package struct GroupHealth: Sendable {
   /// `nil` unless the leader has answered.
   package var leader: NodeID? { reference.leads ? reference.node : nil }
 
+  package var group: String { reference.group }
+
   package var level: HealthLevel { findings.first?.alarm.level ?? .ok }
 
   package var summary: String {
@@ -161,6 +165,7 @@ package struct GroupHealth: Sendable {
     let present = voters.count { $0.report != nil || !($0.member.isUnreachable || $0.isForming) }
     let hasMajority = present * 2 > voters.count
     if !hasMajority {
+      lacksQuorum = true
       let state = voters.contains(where: \.isNotServing) ? "are serving" : "can be reached"
       add(
         Alarm(
@@ -252,6 +257,16 @@ extension Alarm {
       .critical, "a member of the superseded group \(group) runs at \(address), and is not fenced",
       remedy:
         "Stop it, because clients may still use it. It fences itself only if it can reach its successor.")
+  }
+
+  /// Clients have followed a successor that has not fenced the group.
+  package static func refused(_ group: String) -> Alarm {
+    Alarm(
+      .critical,
+      "clients refuse group \(group), because they have followed a forced group that it cannot reach",
+      remedy:
+        "If that group still runs, stop this one's members. If it is gone for good, stop them too, and start the one with "
+        + "the newest log with `--force-new-group \(group)`, which brings the machines back.")
   }
 
   fileprivate static func stranger(_ report: GroupHealth.Report, at address: String, to first: String)

@@ -1,15 +1,16 @@
 /// Decides what `--force-new-group` does, from what the former members have answered.
 ///
-/// It refuses while a majority of voters runs without this member, if the group has a successor that the flag does not
-/// name, and if the group has removed this member. At another address, the new group fences nobody, so each refusal is
-/// only a warning. The same holds for a removed member whose group does not answer, because it may have the last copy
-/// of the data. `LostGroup` checks the survivor's state.
+/// It refuses while a majority of voters runs without this member, while another member answers with a newer log, if the
+/// group has a successor that the flag does not name, and if the group has removed this member. At another address, the
+/// new group fences nobody, so each refusal is only a warning. The same holds for a removed member whose group does not
+/// answer, because it may have the last copy of the data. `LostGroup` checks the survivor's state.
 package struct ForcePlan: Sendable {
   /// Why the replica must not be forced. Nothing has changed.
   package enum Refusal: Error, Hashable, Sendable, CustomStringConvertible {
     case quorum(GroupID, address: String)
     case superseded(GroupID, by: GroupSuccession.Record)
     case removed(from: GroupID)
+    case newerLog(NodeID, address: String)
 
     package var description: String { "\(fact): \(remedy)" }
 
@@ -19,6 +20,7 @@ package struct ForcePlan: Sendable {
       case .superseded(let group, let successor):
         "\(successor.location) has already superseded group \(group)"
       case .removed(let group): "group \(group) has removed this member"
+      case .newerLog(let node, let address): "member \(node.rawValue) at \(address) has a newer log"
       }
     }
 
@@ -32,6 +34,7 @@ package struct ForcePlan: Sendable {
           + "instead, and fence that group, start it with --force-new-group \(successor.group)"
       case .removed:
         "force one of its present members, or start this one with an empty data directory, and add it again"
+      case .newerLog: "force that member instead. To give up the writes that only it has, stop it first"
       }
     }
   }
@@ -53,13 +56,14 @@ package struct ForcePlan: Sendable {
 
   /// - Parameters:
   ///   - members: the committed ones, with the addresses in use.
+  ///   - last: the end of the replica's log.
   ///   - saved: what the directory knows.
   ///   - isInPlace: whether the replica starts at the address at which the former members look for it.
   ///   - time: Unix milliseconds.
   /// - Returns: `nil` if `named` is neither the replica's group nor its successor.
   package init?(
-    naming named: GroupID, by directory: DirectoryID, in members: GroupMembers, saved: GroupSuccession,
-    answers: [SuccessionAnswer], isInPlace: Bool, time: UInt64
+    naming named: GroupID, by directory: DirectoryID, in members: GroupMembers, last: EntryID,
+    saved: GroupSuccession, answers: [SuccessionAnswer], isInPlace: Bool, time: UInt64
   ) throws(Refusal) {
     let group = members.group
     var known = saved
@@ -73,21 +77,24 @@ package struct ForcePlan: Sendable {
     guard named == group || namesRelative else { return nil }
 
     let address = members[directory]?.address ?? ""
-    let isExcluded = own.hasRemoved(directory.mark, after: members.version) || known.isVoid(own)
+    let isRemoved = own.hasRemoved(directory.mark, after: members.version)
+    let newest = answers.filter { $0.group == group }.max { !$0.last.isAtLeastAsUpToDate(as: $1.last) }
     var refusal: Refusal?
-    if isExcluded {
-      refusal = .removed(from: known.isVoid(own) ? own.forcing?.former ?? group : group)
-    } else if let successor, successor.group != named {
+    if isRemoved {
+      refusal = .removed(from: group)
+    } else if let successor, successor.group != named, !known.isVoid(own) {
       refusal = .superseded(group, by: successor)
     } else if Self.haveQuorum(answers, without: directory, in: members, newest: own) {
       refusal = .quorum(group, address: address)
+    } else if let newest, !last.isAtLeastAsUpToDate(as: newest.last) {
+      refusal = .newerLog(newest.node, address: members[newest.node]?.address ?? "an unknown address")
     }
 
     let serving = successor?.group ?? group
     if !isInPlace {
       separation =
         (refusal.map { "\($0.fact), and " } ?? "") + "this member does not start at its address \(address)"
-    } else if isExcluded, !answers.contains(where: { $0.group == serving }) {
+    } else if isRemoved, !answers.contains(where: { $0.group == serving }) {
       // This may be the last copy of the data.
       separation = refusal?.fact
     } else if let refusal {
@@ -110,9 +117,12 @@ package struct ForcePlan: Sendable {
   {
     guard separation == nil, let own = known[members.group] else { return GroupSuccession() }
     let highest = known.records.last { $0.family == own.family }?.rank.generation ?? 0
+    // Whatever descends from a void group is void. So the new group takes that one's place, where no removal affects it.
+    let void = known.ancestry(of: own).last(where: known.isVoid)?.forcing
     let forcing = GroupSuccession.Forcing(
-      family: own.family, former: own.group, survivor: directory.mark, version: members.version,
-      generation: highest + 1, time: time, last: last, start: start)
+      family: own.family, former: void?.former ?? own.group, survivor: directory.mark,
+      version: void == nil ? members.version : .max, generation: highest + 1, time: time,
+      last: void?.last ?? last, start: void?.start ?? start)
     let record = GroupSuccession.Record(group: next.group, version: 0, members: [], forcing: forcing)
     var succession = known
     succession.merge(GroupSuccession(records: [record]), keeping: next.group)
@@ -131,5 +141,13 @@ package struct ForcePlan: Sendable {
     // The roles in a newer list are unknown.
     if newest.version > members.version, running.count * 2 > newest.members.count { return true }
     return Members(members).outcome { running.contains($0) } == .won
+  }
+}
+
+extension GroupSuccession {
+  /// The id with which `--force-new-group` makes the data of this group the one that serves. A void group takes its own,
+  /// because that of its successor may still be in a unit file from the failover.
+  package func idToForce(_ group: GroupID) -> GroupID {
+    self[group].map(isVoid) == true ? group : successor(of: group)?.group ?? group
   }
 }

@@ -6,6 +6,18 @@ extension GroupSuccession {
   /// Whether any group is known to supersede another.
   package var hasForcing: Bool { records.contains { $0.forcing != nil } }
 
+  package static let maximumSites: Int = 32
+
+  /// The addresses for which a client remembers a forcing, each as `site(at:)`. A clone of the group has other ones.
+  package var sites: [String] {
+    let addresses = forcedFamilies.records.reversed().flatMap(\.members).map(\.address).filter { !$0.isEmpty }
+    return Set(addresses.prefix(Self.maximumSites).map(Self.site)).sorted()
+  }
+
+  package static func site(at address: String) -> String {
+    String(CRC32C(Array(address.lowercased().utf8)).rawValue, radix: 16)
+  }
+
   /// The families in which a group has been forced.
   package var forcedFamilies: GroupSuccession {
     let families = Set(records.compactMap(\.forcing?.family))

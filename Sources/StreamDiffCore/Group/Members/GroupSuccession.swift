@@ -22,7 +22,7 @@ package struct GroupSuccession: Hashable, Sendable {
     package let family: GroupID
     package let former: GroupID
     package let survivor: Mark
-    /// The version of the survivor's member list in `former`.
+    /// The version of the survivor's member list in `former`; `.max` if an operator has overruled its removal.
     package let version: UInt64
     /// One more than that of any group that the survivor had heard of.
     package let generation: UInt32
@@ -156,6 +156,8 @@ extension DirectoryID {
 package struct GroupStanding: Hashable, Sendable {
   /// The name of the metadata, which group.proto specifies.
   package static let field: String = "streamdiff-succession"
+  /// The metadata that has `GroupSuccession.sites`, separated by spaces.
+  package static let sitesField: String = "streamdiff-sites"
   /// The trailer in which a fenced member gives its successor's `AddressList`.
   package static let successorField: String = "streamdiff-successor"
 

@@ -7,6 +7,8 @@ package struct SuccessionAnswer: Hashable, Sendable {
   package var connected: [NodeID] = []
   /// Whether the replica has finished the check at its own start.
   package var hasAsked: Bool = false
+  /// The end of the replica's log; zero if it is unknown, or the replica could not be forced.
+  package var last: EntryID = .zero
 
   package init(group: GroupID, node: NodeID) {
     self.group = group
@@ -70,6 +72,8 @@ package struct MemberFence: Sendable {
   private static let formerInterval: Duration = .seconds(5)
   /// A former member gets so many questions' time to fence itself.
   private static let stragglerAnswers: Int = 8
+  /// How long a client's refusal raises an alarm. Machines try again more often.
+  private static let refusalMemory: Duration = .seconds(120)
 
   package let group: GroupID
   package private(set) var succession: GroupSuccession
@@ -83,6 +87,7 @@ package struct MemberFence: Sendable {
   private var check: Check?
   private var lastTick: Duration?
   private var skipsCheck: Bool
+  private var lastRefusal: Duration?
 
   /// - Parameters:
   ///   - checkTime: how long clients wait for the answers at a start.
@@ -113,6 +118,20 @@ package struct MemberFence: Sendable {
       guard let (group, count) = contact.straggling, count >= Self.stragglerAnswers else { return nil }
       return Straggler(group: group, address: address)
     }
+  }
+
+  /// The successor for which a client with this memory refuses the group. Any token can claim one, so that never fences.
+  package mutating func successor(knownTo client: GroupSuccession, now: Duration) -> GroupID? {
+    var memory = client
+    memory.learn(from: standing)
+    let claimed = memory.successor(of: group)?.group
+    if claimed != nil { lastRefusal = now }
+    return claimed
+  }
+
+  /// Whether clients have lately refused the group for a successor of which this member has not heard.
+  package func isRefused(now: Duration) -> Bool {
+    successor == nil && lastRefusal.map { now - $0 < Self.refusalMemory } == true
   }
 
   /// Whether clients have to wait, because this member does not know yet if it is fenced.
@@ -226,8 +245,9 @@ extension GroupSuccession {
 
   /// A survivor saves its new group before its log has it. After a crash between the two, that group does not exist.
   package func withoutUnfinishedForcing(by directory: DirectoryID, of group: GroupID) -> GroupSuccession {
-    GroupSuccession(
-      records: records.filter { $0.forcing?.survivor != directory.mark || $0.forcing?.former != group })
+    let generation = self[group]?.rank.generation ?? 0
+    return GroupSuccession(
+      records: records.filter { $0.forcing?.survivor != directory.mark || $0.rank.generation <= generation })
   }
 
   /// Counts the log entries that a fenced member has, and its successor lacks. The entry of an election holds no data, and

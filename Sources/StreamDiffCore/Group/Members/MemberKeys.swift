@@ -32,6 +32,8 @@ package struct MemberKeys: Hashable, Sendable {
   }
 
   package static let recordKey: ControlKey = ControlKey(kind: .memberKeys)
+  /// The key in `KeyspaceName.reserved` that has the record's barred entries. Backups hold that copy, and not the record.
+  package static let copyKey: [UInt8] = Array("barred-keys".utf8)
   package static let maximumFileBytes: Int = maximumSeen * entryBytes
 
   private static let entryBytes: Int = DirectoryID.byteCount + KeyID.byteCount
@@ -81,8 +83,17 @@ package struct MemberKeys: Hashable, Sendable {
     return Set((entries + seen.entries).filter { present.contains($0.directory) }.map(\.key))
   }
 
+  package var allKeys: Set<KeyID> { Set(entries.map(\.key)) }
+
   package func keys(barredIn group: GroupMembers, seen: MemberKeys) -> Set<KeyID> {
-    Set(entries.map(\.key)).subtracting(keys(heldIn: group, seen: seen))
+    barred(in: group, seen: seen).allKeys
+  }
+
+  package func barred(in group: GroupMembers, seen: MemberKeys) -> MemberKeys {
+    let held = keys(heldIn: group, seen: seen)
+    var barred = self
+    barred.entries.removeAll { held.contains($0.key) }
+    return barred
   }
 
   /// This record with the keys that only former members have presented, as far as it has room.
@@ -101,7 +112,7 @@ package struct MemberKeys: Hashable, Sendable {
 
   /// This record with new members as the holders of their keys, if it has those. Each key stays barred until they are added.
   package func admitting(_ newcomers: [Entry], to group: GroupMembers) -> MemberKeys {
-    let recorded = Set(entries.map(\.key))
+    let recorded = allKeys
     let holders = newcomers.filter { recorded.contains($0.key) }
     var next = self
     next.entries.removeAll { entry in
@@ -114,8 +125,6 @@ package struct MemberKeys: Hashable, Sendable {
 }
 
 /// The keys that a member refuses.
-///
-/// Backups do not hold the bars, so a restored group has none.
 package struct KeyBars: Hashable, Sendable {
   package let keys: Set<KeyID>
   /// The members in the state from which `keys` come.

@@ -14,6 +14,8 @@ package struct LeasedView: Hashable, Sendable {
   package var lastVersions: [KeyspaceName: LastVersion] = [:]
   /// The versions that a pull from the view can name, for each versioned keyspace.
   package var histories: [KeyspaceName: TaggedHistory] = [:]
+  /// For each directory keyspace, the rights that all of its versions in the view grant.
+  package var topModes: [KeyspaceName: TopMode] = [:]
   /// Whether the holder may read every keyspace, including those that do not exist yet.
   package var isComplete: Bool
 

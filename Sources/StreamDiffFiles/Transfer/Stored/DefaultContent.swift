@@ -33,6 +33,7 @@ package struct DefaultContent: RestoreSource {
   package var lastVersions: [KeyspaceName: LastVersion] { backup.lastVersions }
   package var histories: [KeyspaceName: TaggedHistory] { [:] }
   package var versionedKeyspaces: [KeyspaceName] { backup.versionedKeyspaces }
+  package var topModes: [KeyspaceName: TopMode] { backup.topModes }
   package var isInKeyOrder: Bool { backup.isInKeyOrder }
 
   package func readChanges(

@@ -4,7 +4,7 @@ extension RestoreSource {
   /// The mode of the directory that was pushed to a keyspace. If the record is unreadable, the directory counts as private.
   /// - Returns: `nil` if the backup has no such records.
   package func topMode(of name: KeyspaceName, at version: VersionNumber?) async -> TopMode? {
-    guard let reserved = manifest[.reserved] else { return nil }
+    guard let reserved = manifest[.reserved] else { return topModes[name] }
     let wanted: [UInt8] = TopModeHistory.key(of: name)
     var stored: [UInt8] = []
     do {

@@ -44,7 +44,7 @@ final class AddressPublisher: Sendable {
         if let refusal = fence?.refusal(of: head) { return refusal }
         guard hasTLS, head.metadata[AddressSource.field] != nil else { return nil }
         return replica.refusal(ofCallWith: head.metadata, to: head.authority, fence: fence)
-      }, list: { publisher?.list() }, standing: { fence?.standingText })
+      }, list: { publisher?.list() }, standing: { fence?.standing ?? [] })
   }
 
   private func list() -> String? {

@@ -55,6 +55,13 @@ struct ViewService: Sendable {
         space -= history.encode().count + history.encodeLedger().count
         if space >= 0 { leased.histories[name] = history }
       }
+      for name in manifest.keyspaces.filter({ $0.kind == .directory }).map(\.name) {
+        guard let modes = try? view.topModes(of: name) else { continue }
+        let versions: [VersionRecord] = leased.histories[name]?.versions ?? []
+        leased.topModes[name] = versions.reduce(modes.mode(of: nil)) {
+          $0.intersection(modes.mode(of: $1.number.rawValue))
+        }
+      }
       return leased
     }
     leased.lease = try catalog.grant(live, to: call.peer).id

@@ -14,6 +14,8 @@ package protocol RestoreSource: Sendable {
   var histories: [KeyspaceName: TaggedHistory] { get }
   /// The keyspaces that were versioned at the time of the backup.
   var versionedKeyspaces: [KeyspaceName] { get }
+  /// The modes of the private directories, if the backup lacks `KeyspaceName.reserved`.
+  var topModes: [KeyspaceName: TopMode] { get }
   /// Whether `readBatches` passes large batches, each in key order. Otherwise pieces come as they were stored, in file order.
   var isInKeyOrder: Bool { get }
 
@@ -34,6 +36,7 @@ package protocol RestoreSource: Sendable {
 
 extension RestoreSource {
   package var isInKeyOrder: Bool { false }
+  package var topModes: [KeyspaceName: TopMode] { [:] }
 }
 
 extension ExportReader: RestoreSource {

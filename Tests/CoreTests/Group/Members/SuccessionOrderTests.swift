@@ -28,7 +28,8 @@ struct SuccessionOrderTests {
     answers: [SuccessionAnswer] = [], isInPlace: Bool = true, time: UInt64 = 1000
   ) throws(ForcePlan.Refusal) -> ForcePlan? {
     try ForcePlan(
-      naming: named, by: all[node - 1].directory, in: east, saved: saved, answers: answers,
+      naming: named, by: all[node - 1].directory, in: east, last: EntryID(LogIndex(10), term: Term(2)),
+      saved: saved, answers: answers,
       isInPlace: isInPlace,
       time: time)
   }
@@ -149,6 +150,54 @@ struct SuccessionOrderTests {
       try Self.plan(3, answers: [Self.answer(group, from: 1)])
     }
     #expect(try Self.force(3, saved: group.succession).succession.records.isEmpty)
+  }
+
+  @Test(
+    "forcing yields to a newer log of its own group, by term and then by index",
+    arguments: [(10, 2, false), (11, 2, true), (9, 3, true), (99, 1, false), (0, 0, false)])
+  func newerLog(index: Int, term: Int, isRefused: Bool) throws {
+    var other = Self.answer(Self.standing(of: Self.east), from: 1)
+    other.last = EntryID(LogIndex(UInt64(index)), term: Term(UInt64(term)))
+    guard isRefused else { return #expect(try Self.plan(3, answers: [other]) != nil) }
+    #expect(throws: ForcePlan.Refusal.newerLog(NodeID(1), address: "node-1:1")) {
+      try Self.plan(3, answers: [other])
+    }
+    let west = try Self.force(2)
+    var successor = Self.answer(west, from: 2)
+    successor.last = other.last
+    #expect(try Self.plan(3, naming: west.group, answers: [successor]) != nil)
+  }
+
+  @Test("a void group is forced by its own id, and no later removal voids the result")
+  func voidGroup() throws {
+    let west = try Self.force(3)
+    var known = west.succession
+    known.note(Self.reduced)
+    #expect(
+      known.idToForce(west.group) == west.group && west.succession.idToForce(Self.east.group) == west.group)
+    let members = GroupMembers(group: west.group, version: 1, members: [Self.all[2]])
+    let last = EntryID(LogIndex(5010), term: Term(3))
+    let plan = try #require(
+      try ForcePlan(
+        naming: west.group, by: Self.all[2].directory, in: members, last: last, saved: known, answers: [],
+        isInPlace: true, time: 0))
+    let next = GroupMembers(group: GroupID(high: 8, low: 8), version: 2, members: members.members)
+    var undone = plan.succession(forming: next, after: last, start: LogIndex(9000))
+    undone.note(GroupMembers(group: Self.east.group, version: 50, members: [Self.all[0]]))
+    #expect([Self.east.group, west.group].allSatisfy { undone.successor(of: $0)?.group == next.group })
+    #expect(GroupSuccession(text: undone.text) == undone.withoutAddresses)
+    #expect(undone.withoutUnfinishedForcing(by: Self.all[2].directory, of: west.group)[next.group] == nil)
+  }
+
+  @Test("a client that has followed an unknown successor raises an alarm for a while, and fences nobody")
+  func refusedByClient() throws {
+    var fence = Self.fence(1)
+    let west = try Self.force(3)
+    let ordinary = fence.successor(knownTo: GroupSuccession(), now: .zero)
+    #expect(ordinary == nil && !fence.isRefused(now: .zero))
+    let claimed = fence.successor(knownTo: west.succession, now: .zero)
+    #expect(claimed == west.group && fence.successor == nil)
+    #expect(fence.isRefused(now: .seconds(60)) && !fence.isRefused(now: .seconds(600)))
   }
 
   @Test("a force that a crash has interrupted fences nobody")

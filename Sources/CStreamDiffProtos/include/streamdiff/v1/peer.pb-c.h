@@ -117,10 +117,15 @@ struct  Streamdiff__V1__SuccessionResponse
    * the callee has finished the check at its own start
    */
   protobuf_c_boolean has_asked;
+  /*
+   * the end of the callee's log; 0 if it could not be forced
+   */
+  uint64_t last_index;
+  uint64_t last_term;
 };
 #define STREAMDIFF__V1__SUCCESSION_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__succession_response__descriptor) \
-    , {0,NULL}, 0, {0,NULL}, 0,NULL, 0 }
+    , {0,NULL}, 0, {0,NULL}, 0,NULL, 0, 0, 0 }
 
 
 typedef enum {

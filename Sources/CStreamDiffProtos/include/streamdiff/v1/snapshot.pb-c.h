@@ -114,10 +114,15 @@ struct  Streamdiff__V1__ViewResponse
    */
   size_t n_versions;
   Streamdiff__V1__ViewVersions **versions;
+  /*
+   * for each keyspace of `view`, the mode of the pushed directory; 0 for plain keys
+   */
+  size_t n_top_modes;
+  uint32_t *top_modes;
 };
 #define STREAMDIFF__V1__VIEW_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_response__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, 0, {0,NULL}, 0,NULL, 0,NULL }
+    , NULL, (char *)protobuf_c_empty_string, 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL }
 
 
 struct  Streamdiff__V1__ViewVersions

@@ -15,6 +15,8 @@ import Synchronization
 /// The leader can bar only a key that it has seen, and none while a disk is full.
 /// After a renewal, a member connects to its peers again, so that they see its new key. A barred key has no role,
 /// but may call `Peer.Succession`, so that the fence works.
+///
+/// The leader also copies the bars to `MemberKeys.copyKey`. A restored server has only that copy, and takes it for its record.
 final class MemberKeyKeeper: Sendable {
   private struct Saved {
     var keys: MemberKeys = MemberKeys()
@@ -26,6 +28,8 @@ final class MemberKeyKeeper: Sendable {
   private let files: any FileSystem
   private let logger: Logger
   private let seen: Mutex<MemberKeys> = Mutex(MemberKeys())
+  /// The value of `MemberKeys.copyKey` at the latest refresh, and the last one that the keyspace has refused.
+  private let copy: Mutex<(stored: MemberKeys, refused: MemberKeys?)> = Mutex((MemberKeys(), nil))
   /// The key that this server had at the latest refresh.
   private let ownKey: Mutex<KeyID?> = Mutex(nil)
   /// Held while the disk is used. Event loops never take this lock.
@@ -53,7 +57,10 @@ final class MemberKeyKeeper: Sendable {
   /// Takes in the peers' keys, obeys the group's record, and saves what is new. Blocks.
   func refresh(from replica: Replica, _ network: PeerNetwork?) {
     saved.withLock { saved in
-      guard let group = replica.members else { return }
+      readCopy(from: replica)
+      guard let group = replica.members else {
+        return tls.use(KeyBars(keys: record(in: replica).allKeys.filter { $0 != tls.ownKey }))
+      }
       var keys = seen.withLock { $0 }
       if let network { keys.note(network.presentedKeys.withLock { $0 }) }
       if let own = group[replica.raft.id], let key = tls.ownKey {
@@ -67,6 +74,14 @@ final class MemberKeyKeeper: Sendable {
       let basis = replica.store.members
       tls.use(KeyBars(keys: record(in: replica).keys(barredIn: group, seen: keys), basis: basis))
       save(keys, &saved)
+    }
+  }
+
+  private func readCopy(from replica: Replica) {
+    switch try? replica.get(MemberKeys.copyKey, in: .reserved, blocking: true) {
+    case .found(let value, _)?: copy.withLock { $0.stored = MemberKeys(decoding: value) ?? MemberKeys() }
+    case .absent?: copy.withLock { $0.stored = MemberKeys() }
+    default: break
     }
   }
 
@@ -87,9 +102,18 @@ final class MemberKeyKeeper: Sendable {
     guard let group = replica.members, group[replica.raft.id] != nil else { return }
     let current = record(in: replica)
     let next = plan(after: current, for: group, replica)
-    guard next != current else { return }
-    try await replace(current, by: next, in: replica)
-    logger.notice("barred the keys of former members")
+    if next != current {
+      try await replace(current, by: next, in: replica)
+      logger.notice("barred the keys of former members")
+    }
+    let barred = next.barred(in: group, seen: seen.withLock { $0 })
+    guard copy.withLock({ $0.stored != barred && $0.refused != barred }) else { return }
+    let operation = Operation(key: MemberKeys.copyKey, change: .put(value: barred.encode()))
+    let batch = OperationBatch(
+      keyspace: .reserved, kind: .plain, operations: try EncodedOperations([operation]))
+    // The next round tries again after a failure, such as a full disk.
+    guard let applied = try? await replica.propose(.operations(batch)) else { return }
+    copy.withLock { if case .refused = applied.outcome { $0.refused = barred } else { $0.stored = barred } }
   }
 
   /// Lets replicas keep their keys once they are added, even barred ones.
@@ -132,12 +156,13 @@ final class MemberKeyKeeper: Sendable {
   }
 
   private func record(in replica: Replica) -> MemberKeys {
-    replica.store.controls[MemberKeys.recordKey].flatMap(MemberKeys.init(decoding:)) ?? MemberKeys()
+    replica.store.controls[MemberKeys.recordKey].flatMap(MemberKeys.init(decoding:))
+      ?? copy.withLock { $0.stored }
   }
 
   private func replace(_ current: MemberKeys, by next: MemberKeys, in replica: Replica) async throws {
-    let update = ControlUpdate(
-      key: MemberKeys.recordKey, expected: current.isEmpty ? nil : current.encode(), value: next.encode())
+    let expected = replica.store.controls[MemberKeys.recordKey].map { _ in current.encode() }
+    let update = ControlUpdate(key: MemberKeys.recordKey, expected: expected, value: next.encode())
     guard case .refused(let refusal) = try await replica.propose(.control(update)).outcome else { return }
     throw MemberRefusal(refusal == .controlChanged ? .unavailable : .unsafe, "\(refusal)")
   }

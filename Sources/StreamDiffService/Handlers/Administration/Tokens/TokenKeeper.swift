@@ -72,6 +72,7 @@ final class TokenKeeper: Sendable {
       state.saved = file.records
     }
     tls.use(replicated: file.records)
+    tls.awaitsGrants = true
     if let replica { refresh(from: replica) }
     keys.load(beside: replica)
   }
@@ -160,11 +161,16 @@ final class TokenKeeper: Sendable {
     state.withLock { state in
       var failure: String?
       var hasChanged = false
+      // A state that lists this member has all grants from before its addition.
+      let own = replica.members?[replica.raft.id]?.directory
+      var hasJoined = own.map { replica.store.members?[$0] != nil } ?? true
+      defer { if hasJoined { tls.awaitsGrants = false } }
       do {
         hasChanged = try update(&state, from: replica)
         try save(&state)
       } catch is ReplicaError {
         // A replica that serves no reads has an alarm of its own.
+        hasJoined = false
       } catch {
         failure = "\(replica.noting(error))"
       }
