@@ -13,6 +13,8 @@ public struct ServerAddress: Hashable, Sendable, CustomStringConvertible {
   ///   brackets: without them its end could be a port.
   public init?(_ text: some StringProtocol) {
     guard text.utf8.allSatisfy({ 0x21...0x7e ~= $0 }) else { return nil }
+    // Generic code would make the runtime search for conformances at the start of each command.
+    let text = String(text)
     var host = text[...]
     var port = Self.defaultPort
     if !text.hasSuffix("]"), let colon = text.lastIndex(of: ":") {

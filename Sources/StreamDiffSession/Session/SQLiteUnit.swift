@@ -4,7 +4,10 @@ import StreamDiffCore
 /// all together.
 package enum SQLiteUnit {
   /// As `FileNaming.database(ofJournal:)`, but cheap enough to ask for every path of a tree.
-  package static func database(ofSideFile path: some RandomAccessCollection<UInt8>) -> [UInt8]? {
+  package static func database(ofSideFile path: [UInt8]) -> [UInt8]? { database(ofSideFile: path[...]) }
+
+  /// Is not generic, because other modules would call it unspecialized.
+  package static func database(ofSideFile path: ArraySlice<UInt8>) -> [UInt8]? {
     let dash = UInt8(ascii: "-")
     guard path.dropLast("wal".utf8.count).last == dash || path.dropLast("journal".utf8.count).last == dash
     else {

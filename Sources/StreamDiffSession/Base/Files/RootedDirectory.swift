@@ -20,10 +20,10 @@ package final class RootedDirectory {
   package let isReleased: Bool
   package let asksForWriters: Bool
   private let links: LinkResolver?
-  /// Open directories, each in the one before.
-  private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
-  /// The path of the last directory in `chain`, if that is known. Most files lie beside the previous one.
-  private var chainPath: ArraySlice<UInt8>?
+  /// Open directories, each in the one before, with the lengths of their paths.
+  private var chain: [(end: Int, directory: OpenFile)] = []
+  /// Begins with the path of each directory in `chain`.
+  private var chainPath: ArraySlice<UInt8> = []
 
   package init(root: OpenFile, at location: TreeLocation) {
     self.root = root
@@ -83,6 +83,15 @@ package final class RootedDirectory {
     guard let status = parent.status(ofEntry: name) else {
       throw errno == ENOENT ? gone(path) : .system("stat", path: display(path))
     }
+    return status
+  }
+
+  /// As `status(of:)`, but with one system call, which follows a link in place of a parent directory. The caller must
+  /// therefore check the parents too, or compare the result with a known stamp.
+  package func directStatus(of path: [UInt8]) throws(FileError) -> stat {
+    guard !followsLinks, singleFile == nil,
+      let status = root.status(ofEntry: DirectoryKey.isDirectory(path) ? path.dropLast() : local(path)[...])
+    else { return try status(of: path) }
     return status
   }
 
@@ -183,24 +192,17 @@ package final class RootedDirectory {
   }
 
   /// Closes the parent directories: some were renamed or replaced, and must be opened again.
-  package func forget() {
-    chain.removeAll()
-    chainPath = nil
-  }
+  package func forget() { chain.removeAll() }
 
+  /// - Parameter path: a prefix of `fullPath`.
   private func directory(_ path: ArraySlice<UInt8>, for fullPath: [UInt8]) throws(FileError) -> OpenFile {
-    if path == chainPath, let last = chain.last { return last.directory }
-    chainPath = nil
-    let components = path.split(separator: UInt8(ascii: "/"))
+    let slash = UInt8(ascii: "/")
     var shared = 0
-    while shared < chain.count, shared < components.count,
-      chain[shared].name.elementsEqual(components[shared])
-    {
-      shared += 1
-    }
-    chain.removeSubrange(shared...)
+    while shared < min(path.count, chainPath.count), path[shared] == chainPath[shared] { shared += 1 }
+    while let end = chain.last?.end, end > shared || fullPath[end] != slash { chain.removeLast() }
+    chainPath = path
     var current = chain.last?.directory ?? root
-    for component in components[shared...] {
+    for component in path[(chain.last?.end ?? 0)...].split(separator: slash) {
       guard let next = current.openEntry(component, O_RDONLY | O_DIRECTORY | noFollow) else {
         if errno == ENOTDIR || errno == ELOOP {
           var error = FileError(
@@ -213,9 +215,8 @@ package final class RootedDirectory {
       }
       current = next
       // Beyond the limit a directory is open only until its child is.
-      if chain.count < Self.maximumOpen { chain.append((component, current)) }
+      if chain.count < Self.maximumOpen { chain.append((component.endIndex, current)) }
     }
-    if chain.count == components.count { chainPath = path }
     return current
   }
 }

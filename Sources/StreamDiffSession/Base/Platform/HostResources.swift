@@ -43,7 +43,7 @@ package enum HostResources {
   private static var quota: Double? {
     let first: [Substring] = groups(of: "cpu").map { group in
       let parts = ["quota", "period"].flatMap { lines(of: "\(group)/cpu.cfs_\($0)_us") }
-      return parts.joined(separator: " ")[...]
+      return parts.map { String($0) }.joined(separator: " ")[...]
     }
     let second: [Substring] = groups(of: "").flatMap { lines(of: "\($0)/cpu.max") }
     return (first + second).compactMap(ThreadBudget.quota).min()

@@ -136,6 +136,13 @@ package func retryWhileChanging<Value: Sendable>(_ read: () async throws -> Valu
 package func withCString<Result>(
   _ bytes: some Collection<UInt8>, _ body: (UnsafePointer<CChar>) -> Result
 ) -> Result {
+  withCString(ArraySlice(bytes), body)
+}
+
+/// Other modules would run the loop of a generic function unspecialized.
+package func withCString<Result>(_ bytes: ArraySlice<UInt8>, _ body: (UnsafePointer<CChar>) -> Result)
+  -> Result
+{
   withUnsafeTemporaryAllocation(of: CChar.self, capacity: bytes.count + 1) { buffer in
     var end = 0
     for byte in bytes {

@@ -6,11 +6,14 @@ import StreamDiffCore
 public enum PathText {
   private static let base: UInt32 = 0x10_FE00
   private static let reserved = base + 0x80...base + 0xff
+  /// The first byte of each reserved scalar in UTF-8.
+  private static let reservedLead: UInt8 = 0xf4
 
   /// Converts any path to the form that `push`, `pull` and `verify` take.
   public static func string(_ bytes: some Collection<UInt8>) -> String {
+    var rest = ArraySlice(bytes)
+    if !rest.contains(reservedLead), let text = String(validating: rest, as: UTF8.self) { return text }
     var text = ""
-    var rest = bytes[...]
     while let first = rest.first {
       var parser = Unicode.UTF8.ForwardParser()
       var iterator = rest.makeIterator()
@@ -32,7 +35,10 @@ public enum PathText {
   }
 
   package static func bytes(_ path: String) -> [UInt8] {
-    path.unicodeScalars.flatMap { reserved.contains($0.value) ? [UInt8($0.value - base)] : Array($0.utf8) }
+    guard path.utf8.contains(reservedLead) else { return Array(path.utf8) }
+    return path.unicodeScalars.flatMap {
+      reserved.contains($0.value) ? [UInt8($0.value - base)] : Array($0.utf8)
+    }
   }
 
   package static func cString(_ path: String) -> [CChar] {
