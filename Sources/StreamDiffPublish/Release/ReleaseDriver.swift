@@ -20,6 +20,7 @@ package struct ReleaseDriver {
   private var isFirstRead: Bool = true
   /// That of the version which the job releases; always `nil` for a repository.
   private var deployFile: DeployFile?
+  private var sourceDeployFile: DeployFile?
   private var lacksDeployFiles: Bool = false
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
@@ -74,7 +75,10 @@ package struct ReleaseDriver {
 
   /// - Parameter afterCanaries: is called when their wait is over, before the promotion.
   package consuming func run(afterCanaries: (ReleaseRecord) -> Void = { _ in }) async -> ReleaseRecord {
-    do { if let file = try source?.deployFile(), server != nil { try adopt(file) } } catch {
+    do {
+      sourceDeployFile = try source?.deployFile()
+      if let file = sourceDeployFile, server != nil { try adopt(file) }
+    } catch {
       record.failure = error
       return record
     }
@@ -300,7 +304,7 @@ package struct ReleaseDriver {
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
     return ReleasePush(
-      source, for: machine.target, of: store, options: options, observer: observer)
+      source, with: sourceDeployFile, for: machine.target, of: store, options: options, observer: observer)
   }
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {

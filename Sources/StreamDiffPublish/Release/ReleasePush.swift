@@ -8,14 +8,14 @@ final class ReleasePush: Sendable {
   private let task: Task<PushResult, any Error>
 
   init(
-    _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
+    _ source: ReleaseSource, with file: DeployFile?, for channel: VersionTag, of channels: any ChannelStore,
+    options: ReleaseOptions,
     observer: any TransferObserver
   ) {
     let server = source.backup == nil ? channels.pushClient as? StreamDiffClient : nil
     let records = EarlyRecords(of: channels.keyspace, asking: server)
     if !PathText.isFile(source.path) { records.request([WalkSurvey.ignoreFile]) }
     if !PathText.isFile("\(source.path)/index.html") { records.request([SourceFacts.indexPage]) }
-    let file = try? source.deployFile()
     if file != nil { records.request([DeployFile.path]) }
     let review = SourceReview(
       allowing: options.allowed, deployFile: file, asking: records, observer: observer)

@@ -22,7 +22,7 @@ struct WaitOptions: ParsableArguments {
   /// - Parameter file: that of the source, whose batches also give a meaning to the other flags.
   func options(
     message: String?, deletesAnyway: Bool = false, batches: BatchOptions, bake: TimeSpan? = nil,
-    file: DeployFile? = nil
+    file: @autoclosure () -> DeployFile? = nil
   )
     throws(ValidationError) -> ReleaseOptions
   {
@@ -34,9 +34,12 @@ struct WaitOptions: ParsableArguments {
     options.maximumFailures = Int(batches.maxFailures ?? 0)
     options.expectedMachines = expect ?? 0
     options.deletesAnyway = deletesAnyway
-    if options.applying(file ?? DeployFile()).batches == nil {
-      if batches.maxFailures != nil { throw ValidationError("--max-failures needs --batch") }
-      if noWait, timeout != nil { throw ValidationError("--timeout has no effect with --no-wait") }
+    if batches.maxFailures != nil || noWait && timeout != nil,
+      options.applying(file() ?? DeployFile()).batches == nil
+    {
+      throw ValidationError(
+        batches.maxFailures != nil ? "--max-failures needs --batch" : "--timeout has no effect with --no-wait"
+      )
     }
     if let limit = options.exceededLimit { throw ValidationError("--\(limit)") }
     return options
