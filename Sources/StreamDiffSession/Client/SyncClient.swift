@@ -24,7 +24,9 @@ public struct SyncClient: ComparedReceiver {
     var options = options
     options.greetsFirst = true
     return try await retrying(options.common, claim) { [options] transport in
-      try await SyncSession.runSender(source: source, over: transport, options: options, pool: pool)
+      // An earlier connection may have completed the draft, which the hello would then publish.
+      if options.resumeState.writesDraft { try await options.beforeSeal?() }
+      return try await SyncSession.runSender(source: source, over: transport, options: options, pool: pool)
     }
   }
 

@@ -53,7 +53,8 @@ package struct SenderOptions: RoleOptions {
   var onDue: (@Sendable ([PlannedOperation]) -> Void)?
   /// Called with each batch of operations before it is sent, which is after the deletion guard has passed.
   package var onSend: (@Sendable ([PlannedOperation]) -> Void)?
-  /// Called before the last chunk of a round and the last frame of a patch, which may publish. An error ends the session.
+  /// Called before all that may publish: the last chunk of a round, the last frame of a patch, and a hello that continues a
+  /// draft. An error ends the session.
   package var beforeSeal: (@Sendable () async throws -> Void)?
 
   package init(_ common: SyncOptions) { self.common = common }

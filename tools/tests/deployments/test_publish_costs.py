@@ -1,6 +1,10 @@
 """Counts the work of a release, and checks what overlaps, without timing anything."""
 
+import collections
+import contextlib
 import json
+import random
+import re
 import subprocess
 import sys
 import time
@@ -8,9 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from background_command import BackgroundCommand
 from broken_disk_shim import shim
+from idle_processes import wait_until_idle
 from initialized_server import command
-from local_files import write_tree
+from local_files import wait_until_cacheable, write_tree
 from mishaps import weights
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, ROOT, Server, status
@@ -115,6 +121,58 @@ def test_the_scan_runs_before_the_server_has_answered(fleet, server):
         job.wait_until(lambda: hold.is_holding and int(counters.read_text().split()[1]) > size, "the scan")
         hold.resume()
         assert job.process.wait(90) == 0
+
+
+def test_an_unchanged_release_opens_few_files_and_lists_each_directory_once(fleet, tmp_path):
+    files = {f"d{index % 3}/inner/f{index}": b"%d" % index for index in range(9)}
+    source = write_tree(tmp_path / "source", files | {".streamdiffdeploy": b"exec = true\n"})
+    wait_until_cacheable()
+    command("publish", source, "app")
+    tracing = ["strace", "-fy", "-o", tmp_path / "calls", "-e", "trace=getdents64,openat"]
+    subprocess.run([*tracing, BINARY, "publish", source, "app"], check=True, stdin=subprocess.DEVNULL)
+    trace = (tmp_path / "calls").read_text()
+    # A listing takes one call for the names, and one to find their end.
+    listed = collections.Counter(re.findall(rf"getdents64\(\d+<{re.escape(str(source))}([^>]*)>", trace))
+    assert len(listed) == 7 and set(listed.values()) == {2}
+    assert trace.count(f'"{source}/.streamdiffdeploy"') == 1
+
+
+@contextlib.contextmanager
+def held_look(fleet, tmp_path, server, *flags):
+    """Starts an update, and yields once it has uploaded a new file while its first look for writers stands still."""
+    fleet.publish("one")
+    files = {"a-watched": b"watched", "model": random.Random(1).randbytes(20_000_000), "z-late": b"late"}
+    write_tree(fleet.site, files)
+    gate = tmp_path / "gate"
+    gate.touch()
+    library = shim(tmp_path, ROOT / "tools/tests/shims/held_look.c")
+    prefix = ["env", f"LD_PRELOAD={library}", f"WATCHED_FILE={fleet.site}/a-watched", f"LOOK_GATE={gate}"]
+    hold = Hold(1_000_000)
+    with (
+        Proxy(server.address, hold) as proxy,
+        BackgroundCommand(tmp_path, "publish", fleet.site, "site", *flags, server=proxy, prefix=prefix) as job,
+    ):
+        hold.wait()
+        hold.resume()
+        wait_until_idle(job.process.pid)
+        assert job.process.poll() is None and len(ask("version", "log")["versions"]) == 1
+        yield job, gate
+
+
+@pytest.mark.parametrize("flags", [(), ("--delta=never",)], ids=["patch", "comparison"])
+def test_the_upload_runs_beside_the_look_for_writers_and_waits_for_it(fleet, tmp_path, server, flags):
+    with held_look(fleet, tmp_path, server, *flags) as (job, gate):
+        gate.unlink()
+        assert job.process.wait(90) == 0
+    assert len(ask("version", "log")["versions"]) == 2
+
+
+@pytest.mark.parametrize("flags", [(), ("--delta=never",)], ids=["patch", "comparison"])
+def test_a_writer_that_the_look_finds_after_the_upload_stops_the_version(fleet, tmp_path, server, flags):
+    with held_look(fleet, tmp_path, server, *flags) as (job, gate), open(fleet.site / "z-late", "ab"):
+        gate.unlink()
+        assert job.process.wait(90) == 5 and "still writing z-late" in job.stderr.read_text()
+    assert len(ask("version", "log")["versions"]) == 1
 
 
 @pytest.mark.parametrize("flags", [(), ("--no-keep-base",)])

@@ -23,6 +23,8 @@ struct PushDriver {
   /// Whether a round of a continuous push only checks that the keyspace is still equal to its source.
   private var isRepeated: Bool = false
   private var attempt: PushAttempt?
+  /// Set if the first look for writers runs beside the upload.
+  private var writers: WriterCheck?
   private var progress: Progress = Progress()
   private var lastError: (any Error)?
 
@@ -66,6 +68,8 @@ struct PushDriver {
       return result
     } catch {
       await driver.endEarlySession()
+      // A build that is still running may be the cause of any other error, such as too many deletions.
+      try await driver.writers?.passFirstLook()
       throw error
     }
   }
@@ -108,7 +112,7 @@ struct PushDriver {
     case .renew:
       guard try await attempt.renew(client) else { return .failed(.fatal) }
       await endEarlySession()
-      try await transfer.requireFinished(&attempt, mayOverlap: !attempt.mayHaveDraft)
+      writers = try await transfer.requireFinished(&attempt)
       return try await checkWriters(of: &attempt)
     case .plan(let needsNewSession):
       if needsNewSession { attempt = attempt.restarted() }
@@ -170,7 +174,8 @@ struct PushDriver {
     let (bases, format, needsBase) = (bases, format, sends)
     async let chosen = needsBase ? bases.choose(for: local, as: format, beside: early) : nil
     do {
-      try await transfer.requireFinished(&scanned, mayOverlap: !scanned.mayHaveDraft)
+      writers = try await transfer.requireFinished(
+        &scanned, isUpdate: baseline?.hasVersion == true && client.sendsPatches)
     } catch {
       let refusal = await purpose.release?.reviewer.refusal(ofOpen: local, options)
       throw refusal ?? error

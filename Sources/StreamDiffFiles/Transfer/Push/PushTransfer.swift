@@ -85,14 +85,27 @@ struct PushTransfer {
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
   }
 
-  /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
-  func requireFinished(_ attempt: inout PushAttempt, mayOverlap: Bool) async throws {
-    guard isRelease, case .directory(let directory) = attempt.local else { return }
+  /// Makes a release look for writers before it publishes.
+  /// - Parameter isUpdate: whether the content goes to a draft beside a version, which only a seal publishes.
+  /// - Returns: the check, if its first look may still be running.
+  func requireFinished(_ attempt: inout PushAttempt, isUpdate: Bool = false) async throws -> WriterCheck? {
+    guard isRelease, case .directory(let directory) = attempt.local else { return nil }
     try await attempt.options.beforeSeal?()
-    let check = try await WriterCheck(
+    let check = WriterCheck(
       of: directory, allowsOpenFiles: options.allowed.contains(.openFiles),
       observer: observer)
-    if mayOverlap { attempt.options.beforeSeal = check.confirm } else { try await check.confirm() }
+    // The session's hello would publish a draft that is complete already.
+    guard !attempt.mayHaveDraft else {
+      try await check.confirm()
+      return nil
+    }
+    attempt.options.beforeSeal = check.confirm
+    // If the scan has met a writer, the upload would probably be in vain.
+    if isUpdate, directory.vanished.isEmpty, !directory.content.entries.contains(where: \.wasOpenForWriting) {
+      return check
+    }
+    try await check.passFirstLook()
+    return nil
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.

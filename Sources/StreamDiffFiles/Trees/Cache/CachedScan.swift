@@ -65,6 +65,11 @@ package struct CachedScan: Sendable {
         else { return nil }
       }
     }
+    var entries = entries
+    // The cache has no stamps of directories. Without them, `ChangedNames` would list each directory again.
+    for index in found.indices where isForSource && found[index].kind == .directory {
+      entries[index].stamp = found[index].stamp
+    }
     return DirectoryContent(entries, refreshing: tree)
   }
 

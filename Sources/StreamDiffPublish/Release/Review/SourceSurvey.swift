@@ -14,7 +14,7 @@ struct SourceSurvey {
   func complete(_ facts: inout SourceFacts) {
     let named = Set(facts.secrets)
     var hasOutsideContent = false
-    for entry in source.content.entries {
+    for entry in source.content.entryArray {
       if entry.isPrivateKey, !named.contains(entry.path) { facts.secrets.append(entry.path) }
       guard case .link(let target) = entry.content else { continue }
       if leadsIntoSource(target) {

@@ -20,10 +20,11 @@ struct ChangedNames {
     var listed: [[UInt8]: Set<[UInt8]>] = [:]
     var recent: Set<[UInt8]> = []
     let inner = source.content.entries.lazy.filter { $0.kind == .directory && !$0.path.isEmpty }
-    let directories: [(path: [UInt8], stamp: FileStamp?)] = [([], nil)] + inner.map { ($0.path, $0.stamp) }
+    let directories: [(path: [UInt8], stamp: FileStamp?)] =
+      [([], source.scanned.topStamp)] + inner.map { ($0.path, $0.stamp) }
     for directory in directories where !unread.contains(directory.path) {
       // A directory that is gone shows in the list of its parent.
-      guard let status = try? tree.status(of: directory.path) else { continue }
+      guard let status = try? tree.directStatus(of: directory.path) else { continue }
       let stamp = FileStamp(status)
       newestChange = max(newestChange, stamp.changed)
       guard stamp.changed >= source.recentTime || stamp != directory.stamp,
@@ -32,6 +33,7 @@ struct ChangedNames {
       listed[directory.path] = Set(names.map { directory.path + $0 })
       if stamp.changed >= source.start { recent.insert(directory.path) }
     }
+    guard !listed.isEmpty else { return }
     added = Self.added(among: listed.values.flatMap(\.self), to: source, in: tree, unread: unread)
     firstRemoved = Self.firstRemoved(from: source, in: tree, listed: listed, recent: recent)
   }

@@ -45,6 +45,8 @@ package struct DirectoryContent: SyncContent {
   private var totals = Totals()
   private var keptIndex: PathIndex?
   package private(set) var tree = MerkleTree()
+  /// For a loop in another module, which would use `entries` unspecialized.
+  package var entryArray: [DirectoryEntry] { Array(entries) }
   /// Whether `tree` covers more than `entries`.
   var hasExtras: Bool { !extras.isEmpty }
 

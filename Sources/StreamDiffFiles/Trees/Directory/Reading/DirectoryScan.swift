@@ -51,6 +51,8 @@ package struct DirectoryScan {
   let cache: ScanCacheFile?
   /// The files outside `ScanOptions.scope`, which are left out.
   var unopened: [[UInt8]] = []
+  /// The stamp that the top directory had before it was listed.
+  var topStamp: FileStamp?
 
   /// - Parameter known: stands in for a missing cache file.
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
@@ -106,7 +108,8 @@ package struct DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
       setIDFiles: walk.setIDFiles, capabilityFiles: walk.capabilityFiles,
-      excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache, unopened: walk.unopened)
+      excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache, unopened: walk.unopened,
+      topStamp: walk.topStamp)
   }
 }
 
@@ -121,6 +124,7 @@ package struct DirectoryWalk {
   private(set) var capabilityFiles: [[UInt8]] = []
   package private(set) var excluded: [[UInt8]] = []
   private(set) var unopened: [[UInt8]] = []
+  private(set) var topStamp: FileStamp?
   private(set) var links = LinkStamps()
   private var loops = LoopGuard()
   private var probe = CapabilityProbe()
@@ -141,6 +145,7 @@ package struct DirectoryWalk {
       }
       return
     }
+    topStamp = tree.stamp(of: [])
     try addTop(of: tree)
     try addAll(list([], of: tree), of: tree)
   }
@@ -177,6 +182,9 @@ package struct DirectoryWalk {
     let names = try tree.names(in: directory).sorted { KeyOrder.precedes($1, $0) }
     guard let first = names.first else { return [] }
     let parent = try tree.parent(of: directory + first).directory
+    if !options.isArchive, found.last?.path == directory, parent.accessListBits(of: 0) == nil {
+      found[found.count - 1].mayHaveAccessList = false
+    }
     var entries: [FoundEntry] = []
     entries.reserveCapacity(names.count)
     for name in names {

@@ -145,7 +145,7 @@ package struct FileReader: ~Copyable {
 
   /// See `DirectoryEntry.accessListBits`. A directory that cannot be opened has none: the walk has listed it as unread.
   func accessListBits(ofDirectory found: FoundEntry) -> UInt16? {
-    guard let directory = try? tree.file(found.path) else { return nil }
+    guard found.mayHaveAccessList, let directory = try? tree.file(found.path) else { return nil }
     return directory.accessListBits(of: found.mode)
   }
 

@@ -12,6 +12,8 @@ package struct FoundEntry {
   package let stamp: FileStamp
   /// Only for an archive, and still without extended attributes.
   let attributes: FileAttributes?
+  /// `false` if the walk has had this directory open, and has found no ACL.
+  var mayHaveAccessList: Bool = true
 
   package init(_ path: [UInt8], _ status: stat, isArchive: Bool) {
     self.path = path

@@ -81,7 +81,7 @@ extension DirectorySource {
     for entry in content.entries where entry.kind == .file && entry.attributes?.special == nil {
       if entry.wasOpenForWriting {
         open.append(entry)
-      } else if let time = entry.stamp?.changed, time >= since {
+      } else if limit > 0, let time = entry.stamp?.changed, time >= since {
         recent.append((time, entry))
       }
     }
