@@ -111,6 +111,17 @@ def test_a_listing_can_continue_after_every_entry(files):
     assert files.paths(b"b", after=b"b0") == files.paths(b"empty") == []
 
 
+def test_a_long_listing_passes_from_small_files_to_large_ones(site, tmp_path):
+    contents = {b"d%d/%04d" % (index // 1500, index): b"%d" % index for index in range(4500)}
+    contents |= {b"d1/2000-large": LARGE, b"d1/2001-large": LARGE[:1_000_000]}
+    run("push", write(tmp_path, contents), "--keyspace=long", server=site)
+    listed = run_json("ls", "--recursive", "--keyspace=long", server=site)["files"]
+    expected = {path: len(content) for path, content in contents.items()} | dict.fromkeys([b"d0/", b"d1/", b"d2/"], 0)
+    assert [(each["path"].encode(), each["size"]) for each in listed] == sorted(expected.items())
+    assert run_json("ls", "--keyspace=long", server=site)["count"] == 3
+    run("drop", "long", "--yes", server=site)
+
+
 def test_reads_return_each_range(files):
     for path, content in CONTENTS.items():
         assert files.read(path) == content

@@ -25,13 +25,15 @@ struct FileTree: Sendable {
   private static let pageBytes = 256 << 10
   /// What an entry adds to a page besides its key and its record.
   private static let entryOverhead = 64
-  /// Keys that a listing reads after each seek. Small files have two each, and a seek costs about as much as ten.
-  private static let keysPerSeek = 32
-  private static let seeksPerPage = 1024
+  /// Keys that a listing reads after each seek. Small files have two each, and a seek costs about as much as ten. On disk it
+  /// costs much more, so a listing reads further ahead while it finds small files.
+  private static let keysPerSeek: ClosedRange<Int> = 32...1024
+  private static let keysPerPage: Int = 32 << 10
   private static let slash = UInt8(ascii: "/")
 
   private let name: KeyspaceName
   private let get: @Sendable ([UInt8]) throws -> [UInt8]?
+  private let getAll: @Sendable ([[UInt8]]) throws -> [[UInt8]?]
   private let records: @Sendable ([(lower: [UInt8], upper: [UInt8]?)], _ limit: Int) throws -> [DigestRecord]
 
   init(_ view: StateView, of name: KeyspaceName) throws(GRPCStatus) {
@@ -41,6 +43,11 @@ struct FileTree: Sendable {
     try Self.check(keyspace.kind, of: name)
     self.name = name
     get = { try view.get($0, in: keyspace) }
+    getAll = { keys in
+      var values: [[UInt8]?] = []
+      try view.visitValues(of: keys, in: keyspace) { _, value in values.append(value.map { Array($0) }) }
+      return values
+    }
     records = { try view.digests(in: keyspace, ranges: $0, limit: $1) }
   }
 
@@ -48,6 +55,7 @@ struct FileTree: Sendable {
     try Self.check(version.kind, of: version.name)
     name = version.name
     get = { try version.value(of: $0) }
+    getAll = { try $0.map(version.value) }
     records = { ranges, limit in
       var found: [DigestRecord] = []
       for range in ranges {
@@ -77,10 +85,13 @@ struct FileTree: Sendable {
   }
 
   private func recorded(_ path: [UInt8]) throws -> Entry? {
-    let key = DirectoryKey.record(path)
-    guard let value = try get(key) else { return nil }
+    try get(DirectoryKey.record(path)).map { try Self.entry(at: path, recordedAs: $0) }
+  }
+
+  private static func entry(at path: [UInt8], recordedAs value: [UInt8]?) throws -> Entry {
     // Clients join listed paths to their own, so a listing has none that a pull would refuse.
-    _ = try DirectoryKey(decoding: key.span)
+    _ = try DirectoryKey(decoding: DirectoryKey.record(path).span)
+    guard let value else { return unrecorded(path) }
     let record = try DirectoryRecord(decoding: value, path: path)
     return Entry(info: FileInfo(path: path, record, encoded: value), record: record)
   }
@@ -100,6 +111,7 @@ struct FileTree: Sendable {
     fileprivate var remaining: Int
     /// The first key that the listing has not passed; `nil` at its end.
     fileprivate var cursor: [UInt8]?
+    fileprivate var keysPerSeek: Int = FileTree.keysPerSeek.lowerBound
 
     var isFinished: Bool { cursor == nil || remaining == 0 }
 
@@ -134,30 +146,39 @@ struct FileTree: Sendable {
 
   /// The next entries of a listing. It seeks past pieces and subdirectories, and reads no value that it does not return.
   func page(of listing: inout Listing) throws -> [Entry] {
-    var entries: [Entry] = []
+    let paths = try nextPaths(of: &listing)
+    return try zip(paths, getAll(paths.map { DirectoryKey.record($0) })).compactMap { path, value in
+      value != nil || listing.standsForSubtree(path) ? try Self.entry(at: path, recordedAs: value) : nil
+    }
+  }
+
+  private func nextPaths(of listing: inout Listing) throws -> [[UInt8]] {
+    var paths: [[UInt8]] = []
     var bytes = 0
-    for _ in 0..<Self.seeksPerPage {
-      guard let start = listing.cursor else { break }
-      let found = try keys(from: start, in: listing.directory, limit: Self.keysPerSeek)
+    var spareKeys = Self.keysPerPage
+    while spareKeys > 0, let start = listing.cursor {
+      let (limit, earlier) = (listing.keysPerSeek, paths.count)
+      let found = try keys(from: start, in: listing.directory, limit: limit)
+      spareKeys -= limit
       for stored in found where listing.cursor.map({ !KeyOrder.precedes(stored.key, $0) }) == true {
         let path = listing.listedPath(of: stored.key)
         listing.pass(path)
-        if stored.key == DirectoryKey.record(path), let entry = try recorded(path) {
-          entries.append(entry)
+        if stored.key == DirectoryKey.record(path) {
           bytes += stored.valueBytes
-        } else if listing.standsForSubtree(path) {
-          _ = try DirectoryKey(decoding: DirectoryKey.record(path).span)
-          entries.append(Self.unrecorded(path))
-        } else {
+        } else if !listing.standsForSubtree(path) {
           continue  // an unfinished push has deleted the record of these pieces
         }
+        paths.append(path)
         bytes += path.count + Self.entryOverhead
         listing.remaining -= 1
-        if listing.remaining == 0 || bytes >= Self.pageBytes { return entries }
+        if listing.remaining == 0 || bytes >= Self.pageBytes { return paths }
       }
-      if found.count < Self.keysPerSeek { listing.cursor = nil }
+      if found.count < limit { listing.cursor = nil }
+      let hasSmallFiles = 10 * (paths.count - earlier) >= limit
+      listing.keysPerSeek =
+        hasSmallFiles ? min(2 * limit, Self.keysPerSeek.upperBound) : Self.keysPerSeek.lowerBound
     }
-    return entries
+    return paths
   }
 
   private func keys(from start: [UInt8], in directory: [UInt8], limit: Int) throws -> [DigestRecord] {
