@@ -43,6 +43,8 @@ package final class Deployment: Sendable {
   let nextScan: NextTreeScan
   /// A follower sets it when it takes the lock, and keeps it between its rounds.
   let spare: Mutex<SpareTree?> = Mutex(nil)
+  /// What the spare tree knew when it became the next one.
+  let linked: Mutex<LinkedDirectories?> = Mutex(nil)
   let stamps: Mutex<Stamps> = Mutex(Stamps())
   /// Set during work that can wait for a later round. Removals and the linking of a spare tree stop once it holds.
   let interruption: Mutex<(@Sendable () -> Bool)?> = Mutex(nil)
@@ -86,7 +88,7 @@ package final class Deployment: Sendable {
   /// The current tree, and the last one whose command has succeeded, even if that is gone. It takes no lock.
   static func liveTrees(at path: String) -> (current: TreeName?, activated: TreeName?) {
     let current = PathText.resolved(currentPath(in: path)).flatMap { TreeName(PathText.split($0).name) }
-    let root = try? RootedDirectory(opening: TreeLocation(directory: path))
+    let root = try? RootedDirectory(directory: path)
     return (current, root.flatMap { target(of: activatedLink, in: $0) })
   }
 
@@ -95,7 +97,7 @@ package final class Deployment: Sendable {
   static func baseTree(at path: String) -> TreeName? {
     let live = liveTrees(at: path)
     if let current = live.current { return current }
-    guard exists(at: path), let root = try? RootedDirectory(opening: TreeLocation(directory: path)),
+    guard exists(at: path), let root = try? RootedDirectory(directory: path),
       let trees = try? deployedTrees(in: root)
     else { return nil }
     return trees.first { $0 == live.activated } ?? trees.first
@@ -174,11 +176,13 @@ package final class Deployment: Sendable {
     }
     let shipped = ShippedFiles(of: current, at: path, local)
     if let spare = spare.withLock({ $0.take() }), spare.isCopy(of: current, local),
+      case let directories = spare.linkedDirectories,
       let linker = try? spare.update(
         from: path(of: current), local, requiresKept: requiresKept, shipped: shipped, base: base),
       (try? rename(Self.sparePlace(of: current), to: Self.next)) != nil
     {
       unlinkat(lock.root.descriptor, Self.spares, AT_REMOVEDIR)
+      linked.withLock { $0 = directories }
       nextScan.expect(spare.scan, changed: linker.changes)
       if let warning = linker.ownerWarning ?? spare.ownerWarning { warn(warning) }
       return linker.omitted
@@ -235,7 +239,7 @@ package final class Deployment: Sendable {
   /// - Returns: `nil` if that fails. Nothing of the copy then stays.
   func linkSpare(of current: TreeName, _ local: LocalPaths) -> SpareTree? {
     let (all, place) = (Array("\(Self.spares)/".utf8), Self.sparePlace(of: current))
-    let linked = try? keepingCache { (didLink) throws(FileError) -> SpareTree in
+    let tree = try? keepingCache { (didLink) throws(FileError) -> SpareTree in
       do throws(FileError) {
         try removeTree(all)
         try checkInterruption()
@@ -249,8 +253,8 @@ package final class Deployment: Sendable {
         throw error
       }
     }
-    if linked == nil { removeSpare() }
-    return linked
+    if tree == nil { removeSpare() }
+    return tree
   }
 
   private func checkInterruption() throws(FileError) {

@@ -20,6 +20,7 @@ struct Leftovers: Sendable {
   private let local: LocalPaths
   private let record: CarryRecord
   private let purpose: Purpose
+  private let linked: LinkedDirectories?
   private let movesDirectories: Bool
   private var expendable: ExpendableFiles?
   /// In key order. Of two entries with one path, the first counts.
@@ -31,8 +32,9 @@ struct Leftovers: Sendable {
   /// - Parameter others: the directories that stay, and may have the same files under the same paths.
   init(
     in tree: String, _ seal: TreeSeal?, _ record: CarryRecord, _ local: LocalPaths, beside others: [String],
-    for purpose: Purpose = .pruning
+    for purpose: Purpose = .pruning, linked: LinkedDirectories? = nil
   ) {
+    self.linked = linked
     self.record = record
     self.purpose = purpose
     movesDirectories = purpose != .pruning && seal?.allowsCarrying == true
@@ -46,10 +48,10 @@ struct Leftovers: Sendable {
   /// Also reads the files in doubt.
   static func reading(
     _ tree: String, named name: TreeName, _ seal: TreeSeal?, _ record: CarryRecord, _ local: LocalPaths,
-    beside others: [String], for purpose: Purpose = .pruning
+    beside others: [String], for purpose: Purpose = .pruning, linked: LinkedDirectories? = nil
   ) async throws -> Leftovers {
     let first = await FileThreads.run {
-      Leftovers(in: tree, seal, record, local, beside: others, for: purpose)
+      Leftovers(in: tree, seal, record, local, beside: others, for: purpose, linked: linked)
     }
     guard seal == nil || first.files.contains(where: { first.shippedEntry($0) != nil }) else { return first }
     let intact = await TreeInspection.reading(tree, named: name, seal, local)?.intact ?? []
@@ -93,7 +95,7 @@ struct Leftovers: Sendable {
     let built = Set(
       Set(record.built.keys.map { BytePath($0).parent }).flatMap { BytePath($0).parents + [$0] })
     var whole: [[UInt8]] = []
-    let found = root.unlinkedFiles(beside: others) { path in
+    let found = root.unlinkedFiles(beside: others, knowing: linked) { path in
       guard DirectoryKey.isDirectory(path), !directories.contains(path) else { return false }
       let isNeeded = local.contains(path) || local.leadsToLocalPath(path, in: root)
       if !isNeeded, local.discards(path) || PythonCache.contains(path) { return true }
@@ -175,17 +177,24 @@ struct Leftovers: Sendable {
   }
 
   private static func open(_ directory: String) -> RootedDirectory? {
-    try? RootedDirectory(opening: TreeLocation(directory: directory))
+    try? RootedDirectory(directory: directory)
   }
 }
 
 extension RootedDirectory {
   /// The files that no other tree has under the same path, and the directories that cannot be listed. Listings show hard links
   /// without a system call for each file.
-  func unlinkedFiles(beside others: [RootedDirectory], skipping isSkipped: ([UInt8]) -> Bool) -> [[UInt8]] {
+  func unlinkedFiles(
+    beside others: [RootedDirectory], knowing linked: LinkedDirectories? = nil,
+    skipping isSkipped: ([UInt8]) -> Bool
+  ) -> [[UInt8]] {
     var files: [[UInt8]] = []
     var waiting: [[UInt8]] = [[]]
     while let directory = waiting.popLast() {
+      if let subdirectories = linked?.subdirectories(of: directory, in: self, linkedTo: others.first) {
+        waiting += subdirectories.filter { !isSkipped($0) }
+        continue
+      }
       guard var own = try? entries(in: directory) else {
         files.append(directory)
         continue
@@ -193,13 +202,13 @@ extension RootedDirectory {
       waiting += own.map { $0.path }.filter { DirectoryKey.isDirectory($0) && !isSkipped($0) }
       own.removeAll { DirectoryKey.isDirectory($0.path) }
       for other in others where !own.isEmpty {
-        let linked = ((try? other.entries(in: directory)) ?? []).filter { !DirectoryKey.isDirectory($0.path) }
+        let theirs = ((try? other.entries(in: directory)) ?? []).filter { !DirectoryKey.isDirectory($0.path) }
         // Equal directories mostly list their files in the same order, which saves hashing the paths.
-        let isEqual = own.elementsEqual(linked) { $0.inode == $1.inode && $0.path == $1.path }
+        let isEqual = own.elementsEqual(theirs) { $0.inode == $1.inode && $0.path == $1.path }
         if isEqual {
           own = []
         } else {
-          let inodes = Dictionary(linked.map { ($0.path, $0.inode) }) { first, _ in first }
+          let inodes = Dictionary(theirs.map { ($0.path, $0.inode) }) { first, _ in first }
           own.removeAll { inodes[$0.path] == $0.inode }
         }
       }

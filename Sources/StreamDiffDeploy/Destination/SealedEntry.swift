@@ -50,7 +50,7 @@ struct SealedEntry: Sendable {
       self.init(
         entry.path, mode: entry.mode | (entry.accessListBits ?? 0), seen, digest: Self.digest(of: entry))
     } else {
-      guard let status = try? tree.status(of: entry.path) else { return nil }
+      guard let status = try? tree.directStatus(of: entry.path) else { return nil }
       self.init(entry.path, status, digest: Self.digest(of: entry))
     }
   }
@@ -63,13 +63,15 @@ struct SealedEntry: Sendable {
     changed = UInt32(truncatingIfNeeded: file.changed)
   }
 
-  func state(given status: stat) -> State {
+  /// - Parameter comparesChangeTime: also takes a file with another change time for touched.
+  func state(given status: stat, comparesChangeTime: Bool = false) -> State {
     guard (status.st_mode & S_IFMT == S_IFDIR) == isDirectory else { return .edited }
     // A file system may not store every mode.
     let isUnchanged = changed == UInt32(truncatingIfNeeded: FileStamp(status).changed)
     guard isUnchanged || mode == Self.mode(of: status) else { return .edited }
     let found = Self.stamp(of: FileStamp(status))
-    return isDirectory || found == stamp ? .intact : found >> 32 == stamp >> 32 ? .touched : .edited
+    if isDirectory || found == stamp && (isUnchanged || !comparesChangeTime) { return .intact }
+    return found >> 32 == stamp >> 32 ? .touched : .edited
   }
 
   /// Whether a file has this entry's size and modification time, whatever its mode.

@@ -27,6 +27,9 @@ struct SpareTree: Sendable {
   private let patterns: [String]
   /// Parents first.
   private let directories: [Directory]
+  private var linked: LinkedDirectories = LinkedDirectories()
+  /// The last change of the copy, which is that of its top directory.
+  private let completion: timespec
 
   /// - Parameters:
   ///   - path: an empty directory on the file system of `current`.
@@ -39,12 +42,19 @@ struct SpareTree: Sendable {
     throws(FileError)
   {
     (self.path, self.tree, patterns) = (path, tree, local.patterns)
-    let original = try RootedDirectory(opening: TreeLocation(directory: current))
+    let original = try RootedDirectory(directory: current)
     var stamps: [[UInt8]: FileStamp] = [:]
+    var subdirectories: [[UInt8]: [[UInt8]]] = [:]
+    var withOwnFiles: Set<[UInt8]> = []
     let linker = try TreeLinker(
       sparing: current, into: path, local, shipped: shipped, didLink: didLink, beforeEntry: beforeEntry
     ) {
-      entry in
+      entry, isLinked in
+      if DirectoryKey.isDirectory(entry) {
+        subdirectories[BytePath(entry).parent, default: []].append(entry)
+      } else if !isLinked {
+        withOwnFiles.insert(BytePath(entry).parent)
+      }
       if !entry.isEmpty, local.contains(entry) {
         if !local.isDisposable(entry) { stamps[BytePath(entry).parent] = nil }
       } else if WriteAheadFile(entry) != nil {
@@ -57,18 +67,24 @@ struct SpareTree: Sendable {
       }
     }
     if let first = linker.omitted.listed.first { throw FileError(.refused, first.reason) }
-    let copy = try RootedDirectory(opening: TreeLocation(directory: path))
+    let copy = try RootedDirectory(directory: path)
     var directories: [Directory] = []
     for path in linker.directories {
-      directories.append(
-        Directory(path: path, original: stamps[path], copy: FileStamp(try copy.status(of: path))))
+      let stamp = FileStamp(try copy.directStatus(of: path))
+      directories.append(Directory(path: path, original: stamps[path], copy: stamp))
+      guard let original = stamps[path], !withOwnFiles.contains(path) else { continue }
+      linked.pairs[path] = .init(original: original, copy: stamp, subdirectories: subdirectories[path] ?? [])
     }
+    completion = try copy.status(of: []).st_ctim
     (self.directories, fileCount, ownerWarning) = (directories, linker.linked, linker.ownerWarning)
   }
 
+  /// Read it before changing the copy. It is `nil` while a change might leave the copy's stamps as they are.
+  var linkedDirectories: LinkedDirectories? { Self.isBeyondTick(completion) ? linked : nil }
+
   /// Another pull may have removed the copy, or replaced it by its own.
   var exists: Bool {
-    let top = try? RootedDirectory(opening: TreeLocation(directory: path)).status(of: [])
+    let top = try? RootedDirectory(directory: path).status(of: [])
     return top.map(FileStamp.init) == directories[0].copy
   }
 
@@ -82,15 +98,15 @@ struct SpareTree: Sendable {
     from current: String, _ local: LocalPaths, requiresKept: Bool, shipped: ShippedFiles,
     base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) -> TreeLinker {
-    let copy = try RootedDirectory(opening: TreeLocation(directory: path))
-    let original = try RootedDirectory(opening: TreeLocation(directory: current))
+    let copy = try RootedDirectory(directory: path)
+    let original = try RootedDirectory(directory: current)
     var differing: [[UInt8]] = []
     for directory in directories {
-      guard FileStamp(try copy.status(of: directory.path)) == directory.copy else {
+      guard FileStamp(try copy.directStatus(of: directory.path)) == directory.copy else {
         throw copy.changed(directory.path)
       }
       if base == nil, let stamp = directory.original,
-        (try? original.status(of: directory.path)).map(FileStamp.init) == stamp
+        (try? original.directStatus(of: directory.path)).map(FileStamp.init) == stamp
       {
         continue
       }

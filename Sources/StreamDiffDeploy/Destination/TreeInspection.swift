@@ -25,11 +25,15 @@ struct TreeInspection: Sendable {
   private var isArchive: Bool
   /// The root of a tree without digests, if its content fits its name.
   private var root: Digest?
+  /// Set once a directory differs from the seal. It may be a link now, which no path must follow.
+  private var hasChangedDirectory: Bool = false
 
   /// Compares only sizes, times and modes. Blocks.
+  /// - Parameter comparesChangeTimes: for a seal whose files have gained or lost no name since. It reveals an edit that has
+  ///   kept the modification time.
   /// - Returns: `nil` if the tree is gone.
-  init?(of path: String, _ seal: TreeSeal?, _ local: LocalPaths) {
-    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return nil }
+  init?(of path: String, _ seal: TreeSeal?, _ local: LocalPaths, comparesChangeTimes: Bool = false) {
+    guard let tree = try? RootedDirectory(directory: path) else { return nil }
     self.path = path
     isArchive = seal?.isArchive ?? false
     isUnsealed = seal == nil
@@ -41,7 +45,7 @@ struct TreeInspection: Sendable {
     }
     self.lostFiles = lostFiles
     intact.reserveCapacity(entries.count)
-    for entry in entries { compare(entry, in: tree, local) }
+    for entry in entries { compare(entry, in: tree, local, byChangeTime: comparesChangeTimes) }
   }
 
   /// Also reads the files that have other modification times, for example because a command has touched one to make a server
@@ -51,9 +55,13 @@ struct TreeInspection: Sendable {
   ///   - earlier: saves reading the files that it has read, unless they have changed again.
   static func reading(
     _ path: String, named name: TreeName?, _ seal: TreeSeal?, _ local: LocalPaths,
-    after earlier: TreeInspection? = nil
+    after earlier: TreeInspection? = nil, comparesChangeTimes: Bool = false
   ) async -> TreeInspection? {
-    guard var found = await FileThreads.run({ TreeInspection(of: path, seal, local) }) else { return nil }
+    guard
+      var found = await FileThreads.run({
+        TreeInspection(of: path, seal, local, comparesChangeTimes: comparesChangeTimes)
+      })
+    else { return nil }
     if let earlier { found.recall(earlier) }
     guard !found.touched.isEmpty else { return found }
     if found.touched.allSatisfy({ $0.entry.digest != 0 }) {
@@ -94,9 +102,13 @@ struct TreeInspection: Sendable {
   /// Frees the memory that a later inspection does not need.
   mutating func forgetIntactEntries() { intact = [] }
 
-  private mutating func compare(_ entry: SealedEntry, in tree: RootedDirectory, _ local: LocalPaths) {
+  private mutating func compare(
+    _ entry: SealedEntry, in tree: RootedDirectory, _ local: LocalPaths, byChangeTime: Bool
+  ) {
     let status: stat
-    do { status = try tree.status(of: entry.path) } catch {
+    do {
+      status = try hasChangedDirectory ? tree.status(of: entry.path) : tree.directStatus(of: entry.path)
+    } catch {
       // A version may have a directory that its owner cannot enter. That directory's own entry shows a change of its mode.
       guard error.errorNumber != EACCES else { return intact.append(entry) }
       if WriteAheadFiles(in: tree, local).explainsChange(of: entry) { return }
@@ -105,8 +117,9 @@ struct TreeInspection: Sendable {
       return
     }
     let hasSetID = !isArchive && !entry.isDirectory && status.st_mode & (S_ISUID | S_ISGID) != 0
-    let state = hasSetID ? .edited : entry.state(given: status)
+    let state = hasSetID ? .edited : entry.state(given: status, comparesChangeTime: byChangeTime)
     if state == .intact { return intact.append(entry.restamped(status)) }
+    if entry.isDirectory { hasChangedDirectory = true }
     guard !local.contains(entry.path) else { return }
     if !hasSetID, WriteAheadFiles(in: tree, local).explainsChange(of: entry) { return }
     if hasSetID { setIDFiles.append(entry.path) }

@@ -67,10 +67,11 @@ struct TreeLinker {
   }
 
   /// Starts a `SpareTree`, which lacks all local paths.
-  /// - Parameter visit: takes each entry that it finds, and a directory before it lists that.
+  /// - Parameter visit: takes each entry that it finds and whether it wants that, and a directory before it lists that.
   init(
     sparing current: String, into target: String, _ local: LocalPaths, shipped: ShippedFiles,
-    didLink: LinkObserver?, beforeEntry: @escaping () throws(FileError) -> Void, visit: ([UInt8]) -> Void
+    didLink: LinkObserver?, beforeEntry: @escaping () throws(FileError) -> Void,
+    visit: ([UInt8], Bool) -> Void
   )
     throws(FileError)
   {
@@ -78,10 +79,11 @@ struct TreeLinker {
     self.didLink = didLink
     self.beforeEntry = beforeEntry
     created = [([], source)]
-    visit([])
+    visit([], true)
     try link { [source] path in
-      visit(path)
-      return !local.contains(path) && !shipped.staysBehind(path, in: source)
+      let isWanted = !local.contains(path) && !shipped.staysBehind(path, in: source)
+      visit(path, isWanted)
+      return isWanted
     }
     try finishDirectories()
   }
@@ -129,8 +131,8 @@ struct TreeLinker {
     throws(FileError)
   {
     (self.local, self.requiresKept, created) = (local, requiresKept, [])
-    self.source = try RootedDirectory(opening: TreeLocation(directory: source))
-    self.target = try RootedDirectory(opening: TreeLocation(directory: target))
+    self.source = try RootedDirectory(directory: source)
+    self.target = try RootedDirectory(directory: target)
   }
 
   private mutating func finishDirectories() throws(FileError) {
@@ -165,7 +167,7 @@ struct TreeLinker {
   }
 
   private mutating func linkKeptEntries(of current: String) throws(FileError) {
-    source = try RootedDirectory(opening: TreeLocation(directory: current))
+    source = try RootedDirectory(directory: current)
     let parents = local.hasKept ? parentsOfKeptEntries() : []
     try link { [local] in local.isKept($0) || parents.contains($0) }
   }

@@ -69,8 +69,8 @@ struct TreeSeal: Sendable {
   func listing(_ content: DirectoryContent, in tree: String, except unverified: Set<[UInt8]> = [])
     throws(FileError) -> TreeSeal
   {
-    let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
-    let listed = content.entries.lazy.filter { !$0.path.isEmpty && !unverified.contains($0.path) }
+    let directory = try RootedDirectory(directory: tree)
+    let listed = content.entryArray.lazy.filter { !$0.path.isEmpty && !unverified.contains($0.path) }
     let top = SealedEntry([], try directory.status(of: []))
     return listing([top] + listed.compactMap { SealedEntry($0, in: directory) })
   }

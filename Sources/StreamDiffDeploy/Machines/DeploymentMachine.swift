@@ -208,7 +208,8 @@ package struct DeploymentMachine: PullMachine {
       fallback.tryKeptTree(after: (cause, detail, free))
     case (.build, .built(isNew: true)), (.reuseKeptTree, .built), (.reuseEditedTree, .built):
       settings.commands.contains(.check) ? .check : waitForSwitch(now)
-    case (.build, .unfit(let reason)):
+    case (.build, .unfit(let reason)), (.reuseKeptTree, .unfit(let reason)),
+      (.reuseEditedTree, .unfit(let reason)):
       stay(at: .pull, "\(target.content?.name ?? "the version") cannot run here: \(reason)")
     case (.reuseKeptTree, _), (.reuseEditedTree, _), (.freeSpace, _): triedWithoutBuild(event, now)
     case (_, .failed(let cause, let detail, _)): failed(cause, detail, now)

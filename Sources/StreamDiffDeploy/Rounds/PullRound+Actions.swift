@@ -8,6 +8,13 @@ extension DeploymentMachine.Action {
     }
   }
 
+  var providesTree: Bool {
+    switch self {
+    case .build, .reuseKeptTree, .reuseEditedTree: true
+    default: false
+    }
+  }
+
   var goesBack: Bool {
     if case .goBack = self { true } else { self == .fallBack }
   }

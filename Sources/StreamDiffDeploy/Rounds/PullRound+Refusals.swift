@@ -50,11 +50,14 @@ extension PullRound {
   }
 
   /// A machine that neither obeys the file nor has `--exec` would switch without the restart.
-  func requireConsent(_ incoming: IncomingVersion, toRun tree: String) async throws {
+  func requireConsent(in deployment: Deployment) async throws {
+    guard let reader else { preconditionFailure("a round has a tree before it has resolved") }
+    let incoming = IncomingVersion(of: reader.keyspace, from: reader.client)
     let deploying = driver.deploying
     guard !deploying.obeysDeployFile, deploying.activate == nil, deploying.flags.exec == nil else { return }
     // Most versions have no such file, which their tree shows without a request.
     let mayLack = !options.paths.isEmpty || trees.local.contains(Array(DeployFile.name.utf8))
+    let tree = keptTree.map(deployment.path) ?? deployment.nextPath
     let isPresent = await FileThreads.run { PathText.exists("\(tree)/\(DeployFile.name)") }
     var file: DeployFile?
     if mayLack || isPresent { file = try await incoming.deployFile()?.settings }

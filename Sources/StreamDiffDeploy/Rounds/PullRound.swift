@@ -44,6 +44,7 @@ struct PullRound: Sendable {
   var machine: DeploymentMachine { driver.machine }
   var options: PullOptions { source.run.options }
   var reader: VersionReader? { source.reader }
+  var keptTree: TreeName? { proven?.proof.name ?? reused?.tree }
 
   mutating func endTransfer() { source.endTransfer(&pulled) }
 
@@ -65,13 +66,18 @@ struct PullRound: Sendable {
       if action == .resolve { return try await resolve() }
       if case .build = action, let standing { throw standing.error }
       let deployment = try await driver.site.locked()
-      do { return try await deploy(action, in: deployment) } catch {
+      do {
+        let event = try await deploy(action, in: deployment)
+        // Each tree that may go live passes here, before any command runs in it.
+        if case .built(isNew: true) = event { try await requireConsent(in: deployment) }
+        return event
+      } catch {
         let held = deployment.incoming?.heldPaths.withLock { $0 } ?? []
         if !held.isEmpty, ClientFailure(error).cause == .switchHeld { await noteRefusal(error, paths: held) }
         throw error
       }
     } catch let unfit as UnfitVersion {
-      guard case .build = action else { return .failed(.other, unfit.reason, freeBytes: 0) }
+      guard action.providesTree else { return .failed(.other, unfit.reason, freeBytes: 0) }
       await noteRefusal(unfit, paths: [])
       return .unfit(unfit.reason)
     } catch is Overdue {
@@ -234,12 +240,11 @@ struct PullRound: Sendable {
     case (.freeSpace, _):
       return try await building(trees) { try await $0.makeRoom(in: deployment) } ? .done : .nothingFreed
     case (.check, let seal?), (.migrate, let seal?):
-      let kept = proven?.proof.name ?? reused?.tree
-      if kept == nil {
+      if keptTree == nil {
         excludedFiles = try await trees.linkExcludedFiles(since: excludedFiles, in: deployment)
       }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
-      let place = kept.map(deployment.path) ?? deployment.nextPath
+      let place = keptTree.map(deployment.path) ?? deployment.nextPath
       if action == .migrate { return try await prepare(seal, by: .migrate, at: place) }
       return try await watchingTag(stops: false) { try await $0.prepare(seal, by: .check, at: place) }
         ?? .done
@@ -296,6 +301,7 @@ struct PullRound: Sendable {
 
   private mutating func build(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     guard let root, let reader else { preconditionFailure("a round builds before it has resolved") }
+    let earlier = needsNewTree ? pulled : nil
     (reused, proven, excludedFiles) = (nil, nil, nil)
     try await requireUnchangedBeforeSharing(from: reader, trees)
     let preserved = machine.site.record.preserved
@@ -306,17 +312,13 @@ struct PullRound: Sendable {
     }
     guard let built else { return .done }
     guard let offer = machine.offer else { preconditionFailure("a tree was built without a session") }
-    pulled = built.result
+    pulled = built.isContinued ? earlier.map(built.result.continuing) ?? built.result : built.result
     if let entries = built.result.skippedEntries {
       try await FileThreads.run { try deployment.discardNext() }
       return .skipped(entries)
     }
     if let fileReading, fileReading.content?.root != offer.content.root {
       throw ClientFailure(.verification, "the keyspace has changed during the pull", isTransient: true)
-    }
-    if built.isNew {
-      let place = built.proven.map { deployment.path(of: $0.proof.name) } ?? deployment.nextPath
-      try await requireConsent(IncomingVersion(of: reader.keyspace, from: reader.client), toRun: place)
     }
     // A version that differs only at shared paths needs no new tree.
     let hidden = try await hiddenEntries(
@@ -369,7 +371,8 @@ struct PullRound: Sendable {
     let event = try await trees.handingOverDatabases(in: deployment) {
       if let proven { return try await trees.switchTo(proven, as: next, in: deployment) }
       guard let (tree, allowsEdits) = reused else {
-        return try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
+        return try await trees.switchToNext(
+          next, excludedFiles: excludedFiles, comparesChangeTimes: !trees.hasCheck, in: deployment)
       }
       return try await trees.switchToKept(tree, as: next, allowsEdits: allowsEdits, in: deployment)
     }

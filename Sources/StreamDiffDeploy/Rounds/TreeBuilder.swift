@@ -1,5 +1,6 @@
 import Glibc
 import StreamDiffCore
+import Synchronization
 
 /// Builds the next tree of a deployment: it pulls into a hard-linked copy of the current tree, or of a kept one.
 ///
@@ -16,6 +17,7 @@ struct TreeBuilder {
     var generated: Set<[UInt8]> = []
     /// The edits of such a tree that stay; see `DeploymentMachine.keepsEdits`.
     var edits: TreeEdits?
+    var isContinued: Bool = false
     /// The kept tree that stands in for the next one.
     var proven: ProvenTree?
   }
@@ -122,7 +124,8 @@ struct TreeBuilder {
     }
     // The switch checks this too. A held machine should not run --check, or wait for its turn again.
     if isNew, !trees.isReturn, isContinued || trees.hasCheck, !result.hasSkippedFiles {
-      try await trees.checkLiveFiles(for: incoming, before: deployment.nextPath)
+      try await trees.checkLiveFiles(
+        for: incoming, before: deployment.nextPath, linked: deployment.linked.withLock { $0 })
     }
     // The switch obeys the `delete` lines.
     let holdsFile = ExcludeFile.holdsFile
@@ -130,7 +133,7 @@ struct TreeBuilder {
     if isNew, current != nil, isPresent || local.contains(Array(holdsFile.utf8)) {
       _ = try? await incoming.lifts()
     }
-    return Build(result: result, isNew: isNew)
+    return Build(result: result, isNew: isNew, isContinued: isContinued)
   }
 
   /// Obeys the `delete` lines of a version that does not fit.
@@ -380,7 +383,12 @@ struct TreeBuilder {
     }
     var deployed = current.map(content)
     if continues, let current { deployed?.currentTree = deployment.path(of: current) }
-    return try await pullNext(in: deployment, replacing: deployed)
+    // The switch compares the stamps of all files anyway. Only a command would use the tree earlier.
+    let defersFiles = !trees.hasCheck && deployment.nextScan.deferSmallFiles()
+    let result = try await pullNext(in: deployment, replacing: deployed)
+    // A tree without changes may get no switch.
+    guard defersFiles, result.summary.entriesChanged == 0 else { return result }
+    return try await pullNext(in: deployment, replacing: deployed).continuing(result)
   }
 
   private func pullNext(in deployment: Deployment, replacing deployed: DeployedContent? = nil) async throws
@@ -400,11 +408,7 @@ struct TreeBuilder {
       guard first.hasSkippedFiles,
         await FileThreads.run({ trees.removeDirectories(inTheWayOf: first.skipped, in: deployment) })
       else { return first }
-      var second = try await pullOnce()
-      second.summary.entriesChanged += first.summary.entriesChanged
-      second.deleted += first.deleted
-      second.patches += first.patches
-      return second
+      return try await pullOnce().continuing(first)
     } catch {
       await FileThreads.run { deployment.nextScan.save() }
       let failure = ClientFailure(error)
@@ -429,19 +433,5 @@ struct TreeBuilder {
     cache.screen = screen
     let destination = PullDestination(tree: tree, cache: cache, replacing: deployed)
     return try await PullTransfer(of: keyspace, into: destination, run, observer).run(client)
-  }
-}
-
-extension PullResult {
-  /// The root in the summary also covers directories that stay only because they hold something excluded.
-  var deployedRoot: Digest { servedRoot ?? summary.root }
-
-  fileprivate mutating func forgetChanges() {
-    changes = []
-    refusal = nil
-    deleted = 0
-    renamed = 0
-    summary.mode = .equal
-    summary.entriesChanged = 0
   }
 }

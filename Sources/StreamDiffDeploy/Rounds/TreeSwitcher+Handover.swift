@@ -1,19 +1,22 @@
 import Glibc
 import StreamDiffCore
+import Synchronization
 
 /// Keeps the application's files at their paths across a switch. `Handover` moves them.
 extension TreeSwitcher {
   /// Lists the live tree, but no directory that moves as a whole.
   /// - Parameter next: the tree that will replace it; `nil` if there is none yet.
   /// - Returns: `nil` before the first switch.
-  func liveFiles(before next: String?) async throws -> LiveFiles? {
+  func liveFiles(before next: String?, linked: LinkedDirectories? = nil) async throws
+    -> LiveFiles?
+  {
     let found = await FileThreads.run {
       Deployment.baseTree(at: path).map { ($0, TreeSeal(of: $0, at: path), CarryRecord(of: $0, at: path)) }
     }
     guard let (live, seal, record) = found else { return nil }
     let leftovers = try await Leftovers.reading(
       Deployment.path(of: live.description, in: path), named: live, seal, record, local,
-      beside: [next].compactMap(\.self), for: .nextSwitch)
+      beside: [next].compactMap(\.self), for: .nextSwitch, linked: linked)
     return await FileThreads.run { LiveFiles(leftovers, of: live, seal, local) }
   }
 
@@ -106,7 +109,7 @@ extension TreeSwitcher {
       else { return }
       let leftovers = Leftovers(
         in: place ?? deployment.path(of: tree), seal, record, local, beside: [deployment.path(of: live)],
-        for: .lateFiles)
+        for: .lateFiles, linked: deployment.linked.withLock { $0 })
       let files = LiveFiles(leftovers, of: tree, seal, local)
       let progress = Handover.Progress(record: record, isSwitched: true)
       guard var handover = try? Handover(of: files, at: place, to: live, in: deployment, local, progress)

@@ -8,8 +8,10 @@ extension TreeSwitcher {
 
   /// - Parameter next: see `liveFiles`.
   @discardableResult
-  func checkLiveFiles(for incoming: IncomingVersion?, before next: String?) async throws -> LiveFiles? {
-    let files = try await liveFiles(before: next)
+  func checkLiveFiles(
+    for incoming: IncomingVersion?, before next: String?, linked: LinkedDirectories? = nil
+  ) async throws -> LiveFiles? {
+    let files = try await liveFiles(before: next, linked: linked)
     try await hold(for: incoming) { files?.hold($0) }
     return files
   }
@@ -56,7 +58,7 @@ extension TreeSwitcher {
 
   private func unlinkExcludedFiles(fromNextOf deployment: Deployment) throws {
     guard deployment.hasNext else { return }
-    let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+    let next = try RootedDirectory(directory: deployment.nextPath)
     for file in ExcludedFiles(in: deployment.nextPath, local).inodes.keys
     where !DirectoryKey.isDirectory(file) {
       try next.removeTree(file)
@@ -67,7 +69,7 @@ extension TreeSwitcher {
   func unlinkLeftDatabases(fromNextOf deployment: Deployment) throws {
     let left = deployment.incoming?.databases.left ?? []
     guard !isReturn, !left.isEmpty else { return }
-    let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+    let next = try RootedDirectory(directory: deployment.nextPath)
     for file in left.flatMap(FilesInUse.files(ofDatabase:)) where (try? next.status(of: file)) != nil {
       try next.removeTree(file)
     }

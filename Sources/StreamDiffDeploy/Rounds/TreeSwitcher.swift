@@ -160,14 +160,23 @@ struct TreeSwitcher: Sendable {
   }
 
   /// The next tree shares its files with the current one, so an edit there may have reached it since the pull.
-  /// - Parameter excludedFiles: those that it got before `--check`.
-  func switchToNext(_ seal: TreeSeal, excludedFiles: ExcludedFiles?, in deployment: Deployment) async throws
+  /// - Parameters:
+  ///   - excludedFiles: those that it got before `--check`.
+  ///   - comparesChangeTimes: must be set if the pull may have used `NextTreeScan.deferSmallFiles`.
+  func switchToNext(
+    _ seal: TreeSeal, excludedFiles: ExcludedFiles?, comparesChangeTimes: Bool = false,
+    in deployment: Deployment
+  ) async throws
     -> DeploymentMachine.Event
   {
     try await checkFilesInUse(warns: true, unlinkingFromNextOf: deployment)
     try await linkExcludedFiles(since: excludedFiles, in: deployment)
-    async let listing = checkLiveFiles(for: deployment.incoming, before: deployment.nextPath)
-    guard let found = await TreeInspection.reading(deployment.nextPath, named: nil, seal, local) else {
+    async let listing = checkLiveFiles(
+      for: deployment.incoming, before: deployment.nextPath, linked: deployment.linked.withLock { $0 })
+    guard
+      let found = await TreeInspection.reading(
+        deployment.nextPath, named: nil, seal, local, comparesChangeTimes: comparesChangeTimes)
+    else {
       throw held("someone has removed the new tree")
     }
     let files = try await listing
@@ -195,7 +204,7 @@ struct TreeSwitcher: Sendable {
 
   /// Removes the changed files that came from the current tree, and that no pull would repair.
   private func unlinkUnverifiedFiles(_ found: TreeInspection) throws {
-    let tree = try RootedDirectory(opening: TreeLocation(directory: found.path))
+    let tree = try RootedDirectory(directory: found.path)
     for file in found.changedBytecode + found.setIDFiles
     where !DirectoryKey.isDirectory(file) && (try? tree.status(of: file).st_nlink) != 1 {
       try tree.removeTree(file)
@@ -207,7 +216,7 @@ struct TreeSwitcher: Sendable {
   /// - Returns: whether there were any.
   func removeDirectories(inTheWayOf skipped: [SkippedEntry], in deployment: Deployment) -> Bool {
     guard local.hasKept,
-      let next = try? RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+      let next = try? RootedDirectory(directory: deployment.nextPath)
     else { return false }
     var hasRemoved = false
     for file in skipped.map(\.path) where !DirectoryKey.isDirectory(file) {

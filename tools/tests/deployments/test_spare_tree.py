@@ -2,6 +2,7 @@
 
 import collections
 import os
+import random
 import re
 import shutil
 import signal
@@ -15,8 +16,10 @@ from deploy_commands import deploying_once
 from deployed_machine import Machine
 from file_trees import read_tree
 from local_files import write_tree
+from proxy_faults import Hold
 from shared_server import own_keyspace
-from streamdiff_tools import BINARY, run
+from streamdiff_tools import BINARY, run, wait_until
+from tcp_proxy import Proxy
 
 server = own_keyspace
 
@@ -49,7 +52,7 @@ def traced(log):
 def calls_before_switch(trace):
     """Counts the calls for the tree's files, and the syncs."""
     before, _ = re.split(r'renameat\(.*"current"', trace)
-    return collections.Counter(re.findall(r'(\w+)\(\d+, "f\d+"', before) + re.findall(r"(syncfs)\(", before))
+    return collections.Counter(re.findall(r'(\w+)\(\d+, "(?:d\d/)?f\d+"', before) + re.findall(r"(syncfs)\(", before))
 
 
 @pytest.fixture
@@ -58,10 +61,16 @@ def machine(request, tmp_path, server):
         yield made
 
 
-@pytest.mark.main_rows("server")
+def choose_check(machine, has_check):
+    machine.commands = lambda: Machine.commands(machine)[0 if has_check else 1 :]
+
+
+@pytest.mark.main_rows("server-False", "server-True")
+@pytest.mark.parametrize("has_check", [False, True])
 @pytest.mark.parametrize("machine", ["server", "repository"], indirect=True)
-def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
+def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path, has_check):
     log = tmp_path / "calls"
+    choose_check(machine, has_check)
     machine.follows = False
     machine.deploy(release(1))
     machine.pull.process.wait(90)
@@ -78,8 +87,8 @@ def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
         # During a slow publication, the idle machine audits its tree. A round first looks for the next one.
         calls = calls_before_switch(trace[trace.index("trees/.next") :])
         assert calls["linkat"] == calls["openat"] == 0
-        # Once to confirm the scan, and once for the seal just before the switch.
-        assert calls["newfstatat"] + calls["statx"] == 2 * FILES
+        # Just before the switch, and also before a check.
+        assert calls["newfstatat"] + calls["statx"] == (1 + has_check) * FILES
         # The file system decides. test_switch_costs.py has the exact numbers.
         assert calls["syncfs"] <= 1
         assert read_tree(machine.current) == release(number)
@@ -108,7 +117,9 @@ def overwrite_hiding_time(path):
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
-def test_changes_of_the_current_tree_after_the_preparation_are_undone(machine):
+@pytest.mark.parametrize("has_check", [False, True])
+def test_changes_of_the_current_tree_after_the_preparation_are_undone(machine, has_check):
+    choose_check(machine, has_check)
     machine.deploy(release(1))
     tree = machine.current
     changes = [
@@ -122,6 +133,45 @@ def test_changes_of_the_current_tree_after_the_preparation_are_undone(machine):
         change()
         assert deploy_from_spare(machine, release(number))["entries_changed"] == 1 + count
         run("verify", tree, server=machine.server)
+
+
+@pytest.mark.parametrize("change", ["edit", "rename", "drop"])
+def test_an_edited_file_does_not_spoil_a_version_that_builds_on_it(machine, change):
+    choose_check(machine, False)
+    data = random.Random(1).randbytes(200_000)
+    machine.deploy(release(1) | {"d0/data": data})
+    overwrite_hiding_time(machine.current / "d0/data")
+    files = release(2) | {"edit": {"d0/data": data + b"more"}, "rename": {"d1/moved": data}, "drop": {}}[change]
+    machine.deploy(files)
+    assert read_tree(machine.current) == files
+
+
+def test_a_version_without_changes_seals_no_edited_file(machine):
+    choose_check(machine, False)
+    machine.flags += ["--exclude=/notes"]
+    machine.deploy(release(1))
+    overwrite_hiding_time(machine.current / "d0/f0")
+    machine.deploy(release(1) | {"notes": b"excluded"})
+    assert read_tree(machine.current) == release(1)
+
+
+def test_what_the_application_writes_during_the_download_is_noticed(machine):
+    choose_check(machine, False)
+    hold = Hold(500_000, replies=True)
+    files = release(2) | {"weights": random.Random(2).randbytes(1_000_000)}
+    with Proxy(machine.server.address, hold) as proxy:
+        machine.route = proxy
+        machine.deploy(release(1))
+        assert spares(machine)
+        machine.publish(files)
+        hold.wait()
+        wait_until((machine.dest / "trees/.next").exists, 90, "the next tree")
+        own = {"d1/upload": b"only copy", "d2/new/deep": b"too"}
+        write_tree(machine.current, own)
+        overwrite_hiding_time(machine.current / "d0/f0")
+        hold.resume()
+        machine.result(2)
+        assert read_tree(machine.current) == files | own
 
 
 def test_changes_of_the_spare_tree_never_go_live(machine):

@@ -53,7 +53,7 @@ def start(machine, *prefix):
 def count_calls(trace):
     """Counts the syncs, and the calls for each unchanged file and directory."""
     calls = collections.Counter(re.findall(r"(fsync|syncfs)\(", trace))
-    calls.update(re.findall(r'(\w+)\(\d+<[^>]*>, "f7"', trace.replace("statx", "newfstatat")))
+    calls.update(re.findall(r'(\w+)\(\d+<[^>]*>, "(?:d3/)?f7"', trace.replace("statx", "newfstatat")))
     # A listing takes one call for the names, and one to find their end.
     calls["listings"] = len(re.findall(r"getdents64\(\d+<[^>]*/d3>", trace)) // 2
     return +calls
@@ -77,11 +77,12 @@ def test_a_small_change_costs_few_walks_and_syncs(machine, disk):
     whole = count_calls(log.read_text()[offset:])
     assert whole["syncfs"] == (2 if disk.kind == "unjournaled" else 0)
     assert whole["fsync"] <= 8
-    assert (before["newfstatat"], before["linkat"], before["openat"]) == (2, 0, 0)
+    assert (before["newfstatat"], before["linkat"], before["openat"]) == (1, 0, 0)
+    assert before["listings"] == 0
     # The removal, the link and the scan each take a status.
     assert (after["newfstatat"], after["unlinkat"], after["linkat"], after["openat"]) == (3, 1, 1, 0)
-    # One for each walk, and two for each old tree's comparison with the current one.
-    assert after["listings"] == 7
+    # One for each walk, and two for the removed tree's comparison with the current one.
+    assert after["listings"] == 5
 
 
 def test_an_edit_between_the_switch_and_the_pruning_is_undone(machine):

@@ -134,6 +134,23 @@ def test_a_tag_goes_back_on_a_full_disk(machine, ext4):
     assert machine.ran("check") == machine.ran("exec") == [1, 2, 1]
 
 
+def test_a_full_disk_leads_to_no_switch_without_consent(machine, ext4):
+    machine.dest = ext4 / "dest"
+    machine.commands = lambda: ["--allow=deploy-file"]
+    for number in (1, 2):
+        machine.deploy(release(number) | {".streamdiffdeploy": b"exec = true\n"})
+    # A tree with an added directory is no longer proven, so the rollback needs a new one.
+    machine.pull.process.wait(90)
+    (min(machine.dest.glob("trees/0*")) / "added").mkdir()
+    live = machine.current.resolve()
+    fill(machine, ext4)
+    machine.move(1)
+    machine.commands = list
+    machine.sync()
+    assert machine.pull.process.wait(90) == 1 and machine.current.resolve() == live
+    assert "takes the kept tree" in (said := machine.pull.stderr.read_text()) and "--allow deploy-file" in said
+
+
 @pytest.mark.main_rows("follower")
 @kinds("single", "follower", "repository")
 def test_a_tag_goes_back_when_a_shipped_log_has_filled_the_disk(machine, ext4):

@@ -28,8 +28,12 @@ package final class NextTreeScan: Sendable {
 
   private struct State {
     var prepared: Prepared?
+    var defersSmallFiles: Bool = false
     var unsaved: (content: DirectoryContent, cache: ScanCacheFile)?
   }
+
+  /// A pull may link a larger file under a new name without reading it, and an edit would cost a long second download.
+  private static let largestDeferredFile: UInt64 = 1 << 20
 
   private let state: Mutex<State> = Mutex(State())
   private let synced: Mutex<Set<[UInt8]>> = Mutex([])
@@ -49,11 +53,22 @@ package final class NextTreeScan: Sendable {
     state.withLock { [prepared] in $0.prepared = prepared }
   }
 
+  /// Lets the next scan take the prepared stamps of small files for valid. The caller must compare them before anything
+  /// uses the tree.
+  /// - Returns: `false` if no scan is prepared.
+  package func deferSmallFiles() -> Bool {
+    state.withLock { state in
+      state.defersSmallFiles = state.prepared != nil
+      return state.defersSmallFiles
+    }
+  }
+
   /// Confirms the prepared scan with one `stat` for each file. It serves only once.
   /// - Returns: `nil` if the tree needs an ordinary scan, for example because a file has been edited.
   func scan(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws -> DirectoryScan?
   {
-    let prepared = state.withLock { $0.prepared.take() }
+    let (prepared, defersSmallFiles) = state.withLock { ($0.prepared.take(), $0.defersSmallFiles) }
+    let leastBytes = defersSmallFiles ? Self.largestDeferredFile + 1 : 0
     await FileThreads.run { self.save() }
     guard var prepared, prepared.exclusions == options.exclusions, !options.isArchive,
       !options.cache.readsEverything
@@ -65,7 +80,11 @@ package final class NextTreeScan: Sendable {
     let isIntact = await withTaskGroup(of: Bool.self) { group in
       for part in 0..<parts {
         let range = count * part / parts..<count * (part + 1) / parts
-        group.addTask { await FileThreads.run { Self.haveStamps(scan.content.entries[range], in: location) } }
+        group.addTask {
+          await FileThreads.run {
+            Self.haveStamps(scan.content.entries[range], from: leastBytes, in: location)
+          }
+        }
       }
       var isIntact = true
       for await hasStamps in group where !hasStamps { isIntact = false }
@@ -74,19 +93,14 @@ package final class NextTreeScan: Sendable {
     return isIntact ? scan : nil
   }
 
-  private static func haveStamps(_ entries: some Sequence<DirectoryEntry>, in location: TreeLocation) -> Bool
-  {
+  private static func haveStamps(
+    _ entries: some Sequence<DirectoryEntry>, from leastBytes: UInt64, in location: TreeLocation
+  ) -> Bool {
     guard let tree = try? RootedDirectory(opening: location) else { return false }
-    var open: (path: ArraySlice<UInt8>, directory: OpenFile) = ([], tree.root)
-    for entry in entries where entry.kind == .file {
-      let start = BytePath(entry.path).name.startIndex
-      if open.path != entry.path[..<start] {
-        guard let parent = try? tree.parent(of: entry.path) else { return false }
-        open = (entry.path[..<start], parent.directory)
+    for entry in entries where entry.kind == .file && entry.stamp?.size ?? .max >= leastBytes {
+      guard let status = try? tree.directStatus(of: entry.path), FileStamp(status) == entry.stamp else {
+        return false
       }
-      guard let status = try? tree.status(of: entry.path, named: entry.path[start...], in: open.directory),
-        FileStamp(status) == entry.stamp
-      else { return false }
     }
     return true
   }

@@ -261,7 +261,7 @@ public final class DirectorySink: SyncSink {
   private func advanceTimes(of changed: Set<[UInt8]>, in content: DirectoryContent, beyond liveTree: String) {
     guard content.entry([]) == nil, PathText.exists(liveTree) else { return }
     let tree = openTree()
-    for path in changed {
+    for path in changed.inKeyOrder() {
       guard let entry = content.entry(path), entry.kind == .file, entry.stamp == nil else { continue }
       ServedTime.advance(of: path, in: tree, beyond: liveTree)
     }
