@@ -64,6 +64,7 @@ final class PushPatchDecoder: Sendable {
   private let keepsEntries: Bool
   /// Whether the result also has files from earlier versions.
   private let hasRestoredFiles: Bool
+  private let isRough: Bool
   private let hooks: PushPatchHooks
   private let tracer: (any OriginTracer)?
   private let target: Target
@@ -82,6 +83,7 @@ final class PushPatchDecoder: Sendable {
     self.root = root
     self.hooks = hooks
     hasRestoredFiles = start != nil
+    isRough = offer.isRough
     keepsEntries = offer.keepsExtra || offer.sparesOthers
     // The patches for followers can refer only to the present content.
     tracer = start != nil ? nil : hooks.traceOrigins()
@@ -172,7 +174,7 @@ final class PushPatchDecoder: Sendable {
   /// The decoder has checked the header's totals against the changes. The result proves the rest of the header.
   /// - Returns: `nil` unless the patch pays, and leads from the base to the sender's content.
   private func reusablePatch(in spool: PatchSpool, _ decoded: Decoded) throws -> RootPatch? {
-    let patch: RootPatch
+    var patch: RootPatch
     switch (decoded, target) {
     case (.draft(let outcome), _):
       patch = spool.finish(outcome.header, sample: outcome.sample)
@@ -183,6 +185,8 @@ final class PushPatchDecoder: Sendable {
       patch = spool.finish(header, sample: try content.sample(in: kind))
     case (.layers, .draft): preconditionFailure("a draft's decoder has made layers")
     }
+    patch.isRough = isRough
+    if isRough { return RootPatchPolicy.isWorthPassingOn(rough: patch) ? patch : nil }
     return patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(patch.header) ? patch : nil
   }
 }

@@ -265,6 +265,13 @@ public final class StreamDiffClient: Sendable {
     try await session(options.common) { client in try await client.awaitTurn(options) }
   }
 
+  /// See `SyncClient.ask`.
+  package func ask(_ question: [UInt8], about keyspace: KeyspaceName) async throws(ClientFailure) -> [UInt8] {
+    try await session(SenderOptions(keyspace: keyspace, kind: nil).common) {
+      try await $0.ask(question, about: keyspace)
+    }
+  }
+
   /// Makes `sink` equal to the server's keyspace. A session that breaks goes on over another connection.
   package func pull(into sink: some SyncSink, options: ReceiverOptions) async throws(ClientFailure)
     -> SyncReport

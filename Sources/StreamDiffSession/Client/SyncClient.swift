@@ -72,6 +72,26 @@ public struct SyncClient: ComparedReceiver {
     }
   }
 
+  /// Sends a `Hello.baseQuestion`.
+  /// - Returns: the answer, which is empty or incomplete if the server has declined.
+  func ask(_ question: [UInt8], about keyspace: KeyspaceName) async throws -> [UInt8] {
+    var hello = Hello(role: .sender, keyspace: keyspace)
+    (hello.awaitsTurn, hello.baseQuestion) = (true, question)
+    let stream = try await client.open(Self.path)
+    defer { stream.cancel() }
+    return try await IdleTimeout.run(on: stream) {
+      try await stream.send(SyncMessage.hello(hello).encode())
+      stream.halfClose()
+      var answer: [UInt8] = []
+      while let bytes = try await stream.next(), answer.count <= 4 * Limits.messageBytes,
+        case .rootPatch(let part) = try SyncMessage(arriving: bytes)
+      {
+        answer += try PackedReader(compressed: part).rest
+      }
+      return answer
+    }
+  }
+
   /// Runs a session again after damage on the way, and as a new one after the server has forgotten it: a comparison finds
   /// what is missing, whatever was applied before.
   private func retrying(

@@ -29,6 +29,7 @@ extension Hello {
     resumes = message.resumes != 0
     writer = try ProtoCoding.string(message.writer, "writer")
     awaitsTurn = message.awaits_turn != 0
+    baseQuestion = [UInt8](message.base_question)
     mark = try ProtoCoding.index(message.mark, "mark")
     openRequests = message.open_requests
     sealsInFlight = message.seals_in_flight
@@ -86,6 +87,7 @@ extension Hello {
     message.resumes = resumes ? 1 : 0
     message.writer = arena.string(writer)
     message.awaits_turn = awaitsTurn ? 1 : 0
+    message.base_question = arena.bytes(baseQuestion)
     message.mark = mark.rawValue
     message.open_requests = openRequests
     message.seals_in_flight = sealsInFlight
@@ -145,6 +147,7 @@ extension PatchOffer {
     overwrites = message.overwrites != 0
     mayBePartial = message.may_be_partial != 0
     mayUseVersion = message.may_use_version != 0
+    isRough = message.rough != 0
   }
 
   fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PatchOffer>?
@@ -156,6 +159,7 @@ extension PatchOffer {
       message.overwrites = overwrites ? 1 : 0
       message.may_be_partial = mayBePartial ? 1 : 0
       message.may_use_version = mayUseVersion ? 1 : 0
+      message.rough = isRough ? 1 : 0
     }
   }
 }

@@ -78,7 +78,8 @@ public struct Observation {
 public enum EntryPoints {
   public static let all: [EntryPoint] =
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
-    + exports + adapters + tuning + access + tracing + rootPatches + deflate + repositoryFormat
+    + exports + adapters + tuning + access + tracing + rootPatches + signatureBases + deflate
+    + repositoryFormat
     + taggedBackups
     + objectStores + releaseFiles
     + [

@@ -147,6 +147,7 @@ enum Samples {
     hello.mark = LogIndex(11)
     hello.openRequests = 12
     hello.sealsInFlight = 1024
+    hello.baseQuestion = [1, 2]
     (hello.patchEffort, hello.knownLink) = (.quick, KnownLink(rate: 13, roundTrip: .microseconds(14)))
     return hello
   }

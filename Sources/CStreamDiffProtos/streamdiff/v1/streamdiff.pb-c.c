@@ -1283,7 +1283,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[50] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[51] =
 {
   {
     "role",
@@ -1862,6 +1862,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[5
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "base_question",
+    73,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, base_question),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "top_mode",
     80,
     PROTOBUF_C_LABEL_NONE,
@@ -1888,6 +1900,7 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[5
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
+  48,   /* field[48] = base_question */
   7,   /* field[7] = bytes */
   30,   /* field[30] = carries_deadlines */
   31,   /* field[31] = clock */
@@ -1919,7 +1932,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
-  49,   /* field[49] = seals_in_flight */
+  50,   /* field[50] = seals_in_flight */
   32,   /* field[32] = served_version */
   4,   /* field[4] = session */
   43,   /* field[43] = takes_deflate_frames */
@@ -1933,7 +1946,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   20,   /* field[20] = takes_snappy */
   38,   /* field[38] = takes_word_frames */
   47,   /* field[47] = takes_xxh3_signatures */
-  48,   /* field[48] = top_mode */
+  49,   /* field[49] = top_mode */
   1,   /* field[1] = version */
   33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
@@ -1945,9 +1958,9 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[7 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 80, 48 },
-  { 90, 49 },
-  { 0, 50 }
+  { 80, 49 },
+  { 90, 50 },
+  { 0, 51 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1957,7 +1970,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  50,
+  51,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   7,  streamdiff__v1__hello__number_ranges,
@@ -3702,7 +3715,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[7] =
 {
   {
     "base_root",
@@ -3776,6 +3789,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "rough",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, rough),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
   0,   /* field[0] = base_root */
@@ -3783,12 +3808,13 @@ static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
   4,   /* field[4] = may_be_partial */
   5,   /* field[5] = may_use_version */
   3,   /* field[3] = overwrites */
+  6,   /* field[6] = rough */
   2,   /* field[2] = spares_others */
 };
 static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
 {
@@ -3798,7 +3824,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
   "Streamdiff__V1__PatchOffer",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PatchOffer),
-  6,
+  7,
   streamdiff__v1__patch_offer__field_descriptors,
   streamdiff__v1__patch_offer__field_indices_by_name,
   1,  streamdiff__v1__patch_offer__number_ranges,

@@ -44,7 +44,7 @@ public struct Digest: Hashable, Comparable, Sendable, CustomStringConvertible {
   }
 
   /// The first eight bytes as a big-endian integer.
-  var leadingWord: UInt64 { UInt64(bigEndian: first) }
+  package var leadingWord: UInt64 { UInt64(bigEndian: first) }
 
   public static func < (lhs: Self, rhs: Self) -> Bool {
     if lhs.first != rhs.first { return UInt64(bigEndian: lhs.first) < UInt64(bigEndian: rhs.first) }

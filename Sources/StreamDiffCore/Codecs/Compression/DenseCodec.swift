@@ -291,6 +291,11 @@ package enum DenseCodec {
     return writer.bytes
   }
 
+  /// A frame for a caller that knows the prefix only in these runs, which have no edits.
+  static func compress(_ plain: [UInt8], copying runs: [DenseRun], level: Int32) throws(CodecError) -> Frame {
+    try frame(.dense, runs, edits: runs.isEmpty ? [] : encode(EditWriter()), plain, prefix: [], level: level)
+  }
+
   /// Completes a frame with the bytes outside its runs.
   private static func frame(
     _ kind: Kind, _ runs: [DenseRun], edits: [UInt8], _ plain: [UInt8], prefix: [UInt8], level: Int32

@@ -2,17 +2,23 @@ import CZstd
 
 /// Writes the varints and keys of which the delta formats consist.
 package struct PackedWriter {
-  var bytes: [UInt8]
+  package var bytes: [UInt8]
 
   package init(bytes: [UInt8] = []) { self.bytes = bytes }
 
-  mutating func append(_ number: Int) { Varint.append(number, to: &bytes) }
+  package mutating func append(_ number: Int) { Varint.append(number, to: &bytes) }
+
+  /// Appends the lowest bytes of an integer, little-endian.
+  package mutating func append(_ integer: UInt64, bytes count: Int) {
+    bytes.append(littleEndian: integer)
+    bytes.removeLast(8 - count)
+  }
 
   /// Appends a number in protobuf's zigzag encoding.
   mutating func append(signed number: Int) { append(number < 0 ? -2 * number - 1 : 2 * number) }
 
   /// Appends `length shared with previous | length of the rest | rest`.
-  mutating func append(key: [UInt8], after previous: inout [UInt8]) {
+  package mutating func append(key: [UInt8], after previous: inout [UInt8]) {
     var shared = 0
     while shared < key.count, shared < previous.count, key[shared] == previous[shared] { shared += 1 }
     append(shared)
@@ -34,14 +40,14 @@ package struct PackedWriter {
 }
 
 /// Reads what a `PackedWriter` wrote. The input may be hostile.
-struct PackedReader {
+package struct PackedReader {
   private let bytes: [UInt8]
   private var position = 0
 
-  init(_ bytes: [UInt8]) { self.bytes = bytes }
+  package init(_ bytes: [UInt8]) { self.bytes = bytes }
 
   /// - Throws: `.dataLoss` for a message that `PackedWriter.compressed` did not return.
-  init(compressed message: [UInt8]) throws(SyncProtocolError) {
+  package init(compressed message: [UInt8]) throws(SyncProtocolError) {
     let damage = SyncProtocolError(.dataLoss, "a compressed control message was damaged on the way")
     guard case .value(let length, let start) = Varint.read(message.span, at: 4), length <= Limits.messageBytes
     else { throw damage }
@@ -54,11 +60,13 @@ struct PackedReader {
     bytes = plain
   }
 
-  var isAtEnd: Bool { position == bytes.count }
-  var rest: ArraySlice<UInt8> { bytes[position...] }
+  package var isAtEnd: Bool { position == bytes.count }
+  package var rest: ArraySlice<UInt8> { bytes[position...] }
 
   /// - Parameter name: what the number is, for the error message.
-  mutating func number(_ name: StaticString, atMost limit: Int = .max) throws(SyncProtocolError) -> Int {
+  package mutating func number(_ name: StaticString, atMost limit: Int = .max) throws(SyncProtocolError)
+    -> Int
+  {
     guard case .value(let number, let end) = Varint.read(bytes.span, at: position) else {
       throw .violation("delta: the \(name) is truncated or too long")
     }
@@ -73,16 +81,16 @@ struct PackedReader {
   }
 
   /// Reads a little-endian integer of at most eight bytes.
-  mutating func integer(bytes count: Int) throws(SyncProtocolError) -> UInt64 {
+  package mutating func integer(bytes count: Int) throws(SyncProtocolError) -> UInt64 {
     try take(count).reversed().reduce(0) { $0 << 8 | UInt64($1) }
   }
 
-  mutating func digest() throws(SyncProtocolError) -> Digest {
+  package mutating func digest() throws(SyncProtocolError) -> Digest {
     let taken = try take(Digest.byteCount)
     return unsafe Digest(copying: taken.span.bytes)
   }
 
-  mutating func take(_ count: Int) throws(SyncProtocolError) -> ArraySlice<UInt8> {
+  package mutating func take(_ count: Int) throws(SyncProtocolError) -> ArraySlice<UInt8> {
     guard count <= bytes.count - position else {
       throw .violation("delta: \(count) bytes are announced, but \(bytes.count - position) are left")
     }
@@ -90,7 +98,7 @@ struct PackedReader {
     return bytes[(position - count)..<position]
   }
 
-  mutating func key(after previous: inout [UInt8]) throws(SyncProtocolError) -> [UInt8] {
+  package mutating func key(after previous: inout [UInt8]) throws(SyncProtocolError) -> [UInt8] {
     let shared = try number("shared length of a key", atMost: previous.count)
     let rest = try number("length of a key", atMost: Limits.keyBytes - shared)
     guard shared + rest > 0 else { throw .violation("delta: a key is empty") }

@@ -117,10 +117,7 @@ extension SignatureRequest {
     var writer = PackedWriter()
     for (part, hashes) in zip(parts, hashes) {
       writer.append(hashes.count)
-      for hash in hashes {
-        writer.bytes.append(littleEndian: hash)
-        writer.bytes.removeLast(8 - part.hashBytes)
-      }
+      for hash in hashes { writer.append(hash, bytes: part.hashBytes) }
     }
     return writer.compressed
   }

@@ -21,9 +21,20 @@ package struct PatchAudience: Sendable {
 
   package func link(to host: String) -> KnownLink? { links.new[host] ?? links.old[host] }
 
-  package mutating func note(_ link: KnownLink, to host: String) {
+  package mutating func note(_ link: KnownLink, to host: String, pushingTo keyspace: KeyspaceName? = nil) {
+    // No host has such a name.
+    if let keyspace { note(link, to: "/\(keyspace)") }
     if links.new.count == Self.capacity { links = ([:], links.new) }
     links.new[host] = link
+  }
+
+  /// Whether a publisher without a base should send a rough patch. On a slow link, deltas take fewer bytes, and within one host
+  /// whole pieces are quicker. Each job of a CI service may have a new address, so the keyspace's last publisher stands in
+  /// for an unknown one.
+  package func takesRoughPatch(of keyspace: KeyspaceName, from host: String) -> Bool {
+    guard let link = link(to: host) ?? link(to: "/\(keyspace)"), !link.isSlow else { return false }
+    return link.roundTrip >= .milliseconds(5)
+      || IPAddress(host.filter { $0 != "[" && $0 != "]" })?.isLoopback == false
   }
 
   package mutating func notePull(

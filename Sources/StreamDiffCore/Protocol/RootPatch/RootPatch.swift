@@ -13,6 +13,9 @@ package struct RootPatch: Sendable {
   package let sample: ChangeSample
   /// `nil` if the patch is in memory.
   package let file: (any RootPatchFile)?
+  /// Whether its encoder had only signatures of the base. Such a patch is several times as large as the server's own, so
+  /// only a few machines on fast links get it, and it is never saved. This is not part of the format.
+  package var isRough: Bool = false
   private let bytes: [UInt8]
 
   package init(header: RootPatchHeader, bytes: [UInt8], sample: ChangeSample = ChangeSample()) {

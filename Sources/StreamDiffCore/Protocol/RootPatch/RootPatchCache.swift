@@ -19,6 +19,13 @@ package struct RootPatchCache: Sendable {
     }
 
     package var isFirstCopy: Bool { from == KeyspacePosition.empty.root }
+
+    /// The key of a rough patch between the same roots. No search for the usual key finds it.
+    package var rough: Key {
+      var key = self
+      key.omitted = .withheld
+      return key
+    }
   }
 
   private struct Entry: Sendable {
@@ -71,6 +78,7 @@ package struct RootPatchCache: Sendable {
   /// - Parameter patch: `nil` if it does not pay.
   package mutating func insert(_ patch: RootPatch?, for key: Key) {
     remove(key)
+    if key.omitted == nil { remove(key.rough) }
     clock += 1
     let entry = Entry(patch: patch, lastUse: clock)
     entries[key] = entry

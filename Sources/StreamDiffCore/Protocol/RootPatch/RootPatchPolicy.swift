@@ -34,6 +34,12 @@ package struct RootPatchPolicy: Hashable, Sendable {
     isFirstCopy ? frame.output > frame.content / 4 * 3 : frame.savesLittle
   }
 
+  /// Whether a machine on a fast link has this rough patch sooner than the server could encode a smaller one. Signatures
+  /// find little in arrays of numbers, for example.
+  package static func isWorthPassingOn(rough patch: RootPatch) -> Bool {
+    patch.byteCount <= min(32 << 20, max(256 << 10, patch.header.putBytes / 2))
+  }
+
   /// Whether to estimate the whole patch from samples before the encoding continues.
   /// - Parameter fruitless: the content of the fruitless frames so far.
   package func needsEstimate(_ header: RootPatchHeader, fruitless: Int) -> Bool {

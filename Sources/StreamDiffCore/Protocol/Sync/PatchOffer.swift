@@ -15,6 +15,8 @@ package struct PatchOffer: Hashable, Sendable {
   package var mayBePartial: Bool = false
   /// If the receiver retains the base as an earlier version, the sender can patch against that.
   package var mayUseVersion: Bool = false
+  /// See `RootPatch.isRough`.
+  package var isRough: Bool = false
 
   package init(base: Digest) { self.base = base }
 }

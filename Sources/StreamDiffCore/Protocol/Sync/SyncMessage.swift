@@ -84,6 +84,8 @@ public struct Hello: Hashable, Sendable {
   public var writer = ""
   /// Sender: only waits until the session may write the keyspace.
   public var awaitsTurn = false
+  /// Sender, with `awaitsTurn`: asks about the newest version instead of waiting. See `SignatureBase`.
+  package var baseQuestion: [UInt8] = []
   /// Client: patterns of what the server leaves out of its content.
   public var exclude: [String] = []
   /// Client: the paths to which the server limits its content; empty for all of it.

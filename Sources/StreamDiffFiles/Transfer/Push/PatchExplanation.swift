@@ -25,6 +25,8 @@ struct PatchExplanation {
     case .success(let base):
       result.isPatched = base.isUsed
       result.patchFallback = reason(with: base, renewed, isLarge: isLarge)
+    case .failure where attempt.options.base?.isRough == true && attempt.options.base?.isUsed == true:
+      result.isPatched = true
     case .failure(let reason):
       let changedBytes = renewed.map { plan.bytes(of: $0.path) }.reduce(0, +)
       guard isLarge, max(plan.replacedBytes, changedBytes) >= Fallback.notableBytes else { return }

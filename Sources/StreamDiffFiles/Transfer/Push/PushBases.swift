@@ -238,7 +238,7 @@ struct PushBases: Sendable {
     async throws
   {
     guard case .directory(let source) = attempt.local else { return }
-    let isPatched = result.isPatched && !result.isFallbackLarge
+    let isPatched = result.isPatched && !result.isFallbackLarge && attempt.options.base?.isRough != true
     guard let store = choice.store else {
       if options.keepsBase {
         observer.warn("--keep-base keeps no copy: \(PushOptions.unusableCache(for: source.location.path))")

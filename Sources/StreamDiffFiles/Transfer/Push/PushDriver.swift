@@ -157,6 +157,8 @@ struct PushDriver {
       options, for: purpose, format: format, session: transfer.session(.directory, exclusions), client: client
     )
     earlySession = early.map { early in Task { await early.run() } }
+    let (unscanned, pending) = (self.bases, purpose.release)
+    async let listing = unscanned.listing(for: pending)
     let local = try await transfer.scan(as: format, exclusions, beside: early, client) {
       [bases = self.bases, earlyCopy, purpose] found, location in
       if let release = purpose.release { bases.begin(earlyCopy, of: found, in: location, for: release) }
@@ -183,6 +185,9 @@ struct PushDriver {
     if let chosen = try await chosen {
       choice = chosen
       scanned.options.base = try? chosen.base.get()
+      if scanned.options.base == nil {
+        scanned.options.base = await bases.signatureBase(in: listing, for: local)
+      }
       scanned.options.hasOwnLayout = chosen.hasOwnLayout
     }
     defer { attempt = scanned }

@@ -53,6 +53,8 @@ package struct ReleaseVersions {
   {
     guard !attempt.hasBegun else { return }
     attempt.options.donor = donor.number
+    // Its signatures are those of a version that another push has overtaken.
+    if attempt.options.base?.isRough == true { attempt.options.base = nil }
     if attempt.options.rules.deletions == .guarded { attempt.options.rules.deletions = .allowed }
     // The request names the new choice, so that no guarded push resumes this draft.
     attempt.options.publish = options.publishRequest(

@@ -106,6 +106,9 @@ struct PatchSearch {
   }
 
   private mutating func chain(from root: Digest, omitting omitted: Set<[UInt8]>) async throws -> [RootPatch] {
+    if omitted.isEmpty, let rough = keeper.roughPatch(from: root, to: content.tree.root, in: keyspace) {
+      return [rough]
+    }
     var waiter = waiter
     defer { self.waiter = waiter }
     let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }

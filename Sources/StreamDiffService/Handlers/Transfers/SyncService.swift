@@ -44,6 +44,9 @@ struct SyncService: Sendable {
         // Every healthy member has the state as it was at a mark. All other sessions need the leader.
         try await replica.waitForLeader()
       }
+      if opening.awaitsTurn, !opening.baseQuestion.isEmpty {
+        return try await answerQuestion(in: opening, on: stream)
+      }
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
       follow(meter, of: stream.peer, opening)
@@ -113,7 +116,7 @@ struct SyncService: Sendable {
     meter.onReport { [advice = tuning.advice, patches = replica.patches] report in
       advice.note(report, peer: peer, isSending: isSending)
       // The patch for a push is encoded before its session has ended.
-      if !isSending { patches.note(report, of: peer) }
+      if !isSending { patches.note(report, of: peer, pushingTo: hello.keyspace) }
     }
   }
 

@@ -7,9 +7,22 @@ extension RootPatchKeeper {
   func link(to peer: String) -> KnownLink? { audience.withLock { $0.link(to: Self.host(of: peer)) } }
 
   /// - Parameter report: the latest one of a session's sender, on either side.
-  func note(_ report: AdaptationReport?, of peer: String) {
+  func note(_ report: AdaptationReport?, of peer: String, pushingTo keyspace: KeyspaceName? = nil) {
     guard let link = report.flatMap(KnownLink.init) else { return }
-    audience.withLock { $0.note(link, to: Self.host(of: peer)) }
+    audience.withLock { $0.note(link, to: Self.host(of: peer), pushingTo: keyspace) }
+  }
+
+  func takesRoughPatch(of keyspace: KeyspaceName, from peer: String) -> Bool {
+    audience.withLock { $0.takesRoughPatch(of: keyspace, from: Self.host(of: peer)) }
+  }
+
+  /// The publisher's rough patch, while the server has no patch of its own, and the machines are few and fast. Only a pull may
+  /// get it: a member or a mirror would save it.
+  func roughPatch(from: Digest, to: Digest, in keyspace: KeyspaceRecord) -> RootPatch? {
+    let key = RootPatchCache.Key(keyspace: keyspace.id, from: from, to: to)
+    let patch = state.withLock { $0.cache.knows(key) ? nil : $0.cache.chain(key.rough, atMost: 1)?.first }
+    guard let patch, effort(for: keyspace.name) == .quick, checkInMemory(patch) else { return nil }
+    return patch
   }
 
   func notePull(of keyspace: KeyspaceName, by peer: String, with settings: AdaptationSettings) {

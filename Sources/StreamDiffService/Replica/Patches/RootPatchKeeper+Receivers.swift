@@ -118,14 +118,14 @@ extension RootPatchKeeper {
     // A watcher without a tag may be a program that never pulls.
     guard isNew, tag != nil || !state.withLock({ $0.selections(in: keyspace.id).isEmpty }) else { return }
     add(
-      PatchJob(keyspace: keyspace, origin: tag == nil ? .publication : .move) { [store] in
+      PatchJob(keyspace: keyspace, origin: tag == nil ? .publication : .move) { [self] in
         let view = try store.view()
         let retained = try (view.versions(of: name) ?? []).map(\.root)
         let roots = move.map { [$0.from, $0.to] } ?? retained.suffix(2)
         // Machines return to earlier content from a tree that they have kept. One that lacks it asks.
         guard let from = roots.first.flatMap(retained.lastIndex),
           let to = roots.last.flatMap(retained.firstIndex),
-          from < to
+          from < to, roughPatch(from: retained[from], to: retained[to], in: keyspace) == nil
         else { return nil }
         let contents = try roots.compactMap { try view.pinned(to: $0, of: name) }.map {
           try ReplicaContent($0, keyspace: name)

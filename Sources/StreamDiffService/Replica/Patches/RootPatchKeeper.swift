@@ -104,7 +104,7 @@ final class RootPatchKeeper: Sendable {
     let key = RootPatchCache.Key(keyspace: keyspace.id, from: patch.header.from, to: patch.header.to.root)
     state.update { state in
       guard !state.isStopped, store.keyspace(named: keyspace.name) == keyspace else { return }
-      state.cache.insert(patch, for: key)
+      state.cache.insert(patch, for: patch.isRough ? key.rough : key)
     }
     bell.ring()
   }

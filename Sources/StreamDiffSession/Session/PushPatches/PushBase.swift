@@ -5,8 +5,10 @@ import Synchronization
 /// the push share it.
 package final class PushBase: Sendable {
   let receiver: any ComparedReceiver
-  /// `nil` if the copy could not be read.
+  /// `nil` if the copy could not be read, and if signatures stand in for it.
   package let content: (any SyncSource)?
+  /// The root for which the receiver sends signatures, and the task that waits for them.
+  let signatures: (root: Digest, task: Task<SignatureBase, any Error>)?
   /// Whether neither the user nor a sample has suggested that the changes resemble the base. A patch that saves little is
   /// then given up, because a comparison sends new content faster, and can resume.
   let isUnproven: Bool
@@ -27,8 +29,24 @@ package final class PushBase: Sendable {
     self.warn = warn
     self.isUnproven = isUnproven
     content = try? scanned.get()
+    signatures = nil
     route = Mutex(PushRoute(base: scanned.map(\.tree.position), isFiltered: isFiltered))
   }
+
+  /// A base that the receiver describes. Calls `fetch` at once.
+  package init(
+    at position: KeyspacePosition, of receiver: any ComparedReceiver,
+    fetch: @escaping @Sendable () async throws -> SignatureBase
+  ) {
+    (self.receiver, content, isUnproven, warn) = (receiver, nil, false, { _ in })
+    signatures = (position.root, Task(operation: fetch))
+    route = Mutex(PushRoute(base: .success(position), isFiltered: false))
+  }
+
+  deinit { signatures?.task.cancel() }
+
+  /// See `RootPatch.isRough`.
+  package var isRough: Bool { signatures != nil }
 
   var action: PushRoute.Action { route.withLock(\.action) }
 

@@ -79,7 +79,7 @@ final class PushPatchSender: Sendable {
 
   let offer: PatchOffer
   private let base: PushBase
-  private let old: any SyncSource
+  private let signed: Mutex<SignatureBase?> = Mutex(nil)
   private let source: any SyncSource
   private let kind: KeyspaceKind
   private let options: SenderOptions
@@ -93,22 +93,24 @@ final class PushPatchSender: Sendable {
     guard let kind = options.kind, let base = options.base else { return nil }
     base.step(.scanned(source.tree.position, hasDeadlines: source.deadlineSummary != nil))
     guard base.action == .call(offersPatch: true) else { return nil }
-    let old = base.content ?? source
-    var offer = PatchOffer(base: base.restoredFiles?.root ?? old.tree.root)
+    var offer = PatchOffer(
+      base: base.restoredFiles?.root ?? base.signatures?.root ?? (base.content ?? source).tree.root)
     offer.keepsExtra = options.rules.deletions == .none
     // The comparison that follows the patch makes the deletions then.
     offer.sparesOthers = !options.rules.skipped.isEmpty
     offer.overwrites = options.overwrites
-    offer.mayBePartial = kind == .directory
-    offer.mayUseVersion = true
+    offer.mayBePartial = kind == .directory && !base.isRough
+    offer.mayUseVersion = !base.isRough
+    offer.isRough = base.isRough
     self.offer = offer
     self.base = base
-    self.old = old
     self.source = source
     self.kind = kind
     self.options = options
     self.pool = pool
   }
+
+  private var old: any SyncSource { base.content ?? signed.withLock { $0 } ?? source }
 
   /// - Returns: whether the message is the answer to a question, which the session's machine must not get.
   func takesAnswer(_ message: SyncMessage) -> Bool {
@@ -223,6 +225,14 @@ final class PushPatchSender: Sendable {
 
   private func judgeAgainstBase() async throws -> PushRoute.Event {
     do {
+      if let task = base.signatures?.task {
+        let fetched = try await withTaskCancellationHandler {
+          try await task.value
+        } onCancel: {
+          task.cancel()
+        }
+        signed.withLock { $0 = fetched }
+      }
       try await reviewChanges()
     } catch {
       switch (error as? SyncLocalError)?.code {
@@ -385,6 +395,8 @@ final class PushPatchSender: Sendable {
       let changes = part?.isEmpty == true ? ChangeList(from: source, to: source) : try changes()
       var encoder = try RootPatchEncoder(changes, kind: kind, omitting: part?.omitted ?? [])
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
+      // The server encodes a smaller patch for the machines that need one.
+      if base.isRough { encoder.effort = { .quick } }
       encoder.chooseLevel = { adaptation.patchLevel(atLeast: $0) }
       encoder.usesSpareCores = { adaptation.patchPace == .free }
       encoder.didPack = { adaptation.encoded(patchFrame: $0) }

@@ -226,3 +226,12 @@ struct FramePacker {
     return Attempt(references: references, prefix: prefix, deflateRuns: runs, effort: effort)
   }
 }
+
+extension FramePacker.Packed {
+  init(_ frame: DenseCodec.Frame, references: FrameReferences, level: Int32, time: Duration) {
+    self.init(
+      references: references, bytes: frame.bytes, rest: frame.rest, misses: DeflateData.Misses(),
+      level: level,
+      time: time)
+  }
+}

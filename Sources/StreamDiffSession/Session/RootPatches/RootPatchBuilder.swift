@@ -41,6 +41,8 @@ struct RootPatchBuilder {
   var base: RootPatchContent
   /// `nil` unless the patch holds pieces.
   var repeats: RepeatedPieces?
+  /// Set if the pieces of the base cannot be read. It then finds the references of each frame, in place of guess and search.
+  var signatures: SignatureBase?
   /// Asked for each frame.
   var usesSpareCores: () -> Bool = { true }
   /// `false` if this program has cut the target's pieces, as a decoder will.
@@ -205,7 +207,7 @@ struct RootPatchBuilder {
 
   /// Adds pieces of the base to the frame's prefix, as far as they fit.
   mutating func refer(to pieces: some Collection<Int>, of file: FileList) throws {
-    try frame.references.add(pieces, of: file)
+    if signatures == nil { try frame.references.add(pieces, of: file) }
   }
 
   mutating func endFrame(isLast: Bool) throws {
@@ -238,23 +240,26 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
-    let streams = try newFiles.select(frame.runs, of: data, in: target)
+    let streams = try newFiles.select(signatures == nil ? frame.runs : [], of: data, in: target)
     var guess = frame.references
     if members != nil, let query = MemberIndex.Query(data, runs: streams.runs, preceding: streams.preceding) {
       try members?.improve(&guess, for: query, reading: &base)
     }
     // While the search follows moved content, the first guess is rarely needed.
     let attempt =
-      data.isEmpty || packer.isFollowing
+      data.isEmpty || packer.isFollowing || signatures != nil
       ? nil
       : try packer.attempt(
         frame.steps, against: guess, hasStreams: !streams.runs.isEmpty, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
     let level = packer.level
-    work.add(isShared: isShared(data)) { [data, guess, checksCuts] in
+    work.add(isShared: isShared(data)) { [data, guess, checksCuts, signatures] in
       var deflate =
         streams.runs.isEmpty ? nil : DeflateData(data, runs: streams.runs, preceding: streams.preceding)
-      let guessed = try attempt?.pack(data, &deflate, level: level())
+      var guessed = try attempt?.pack(data, &deflate, level: level())
+      if let signatures, !data.isEmpty {
+        guessed = try signatures.pack(data, pieces: frame.pieces.map(\.bytes), adding: guess, level: level())
+      }
       let input = FramePacker.Input(
         data: data, steps: checksCuts ? frame.stepsWithCheckedCuts(data) : frame.steps, guess: guess,
         pieces: frame.pieces,
@@ -266,6 +271,7 @@ struct RootPatchBuilder {
 
   /// Searches the base if the first guess has missed content, and adds the frame to `lastAttempts`.
   private mutating func search(for pending: Pending) throws {
+    guard signatures == nil else { return try complete(pending, as: pending.input.guessed) }
     var pending = pending
     let choice = pending.input.data.isEmpty ? nil : try packer.pack(&pending.input, reading: &base)
     let level = packer.level

@@ -94,7 +94,7 @@ package struct RootPatchEncoder {
     self.checksums = checksums
     self.sample = sample
     search =
-      searches && kind == .directory
+      searches && kind == .directory && !(base is SignatureBase)
       ? BaseSearch(from: base, to: target, newBytes: totals.putBytes, omitting: omitted) : nil
     header = RootPatchHeader(
       kind: kind, from: base.tree.root, to: KeyspacePosition(target.tree), totals: totals)
@@ -176,6 +176,7 @@ package struct RootPatchEncoder {
       effort: effort, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
+    builder.signatures = changes.base as? SignatureBase
     if sampling == nil { (builder.didSendWhole, builder.didPack) = (didSendWhole, didPack) }
     builder.checksCuts = !changes.hasOwnLayout
     return builder

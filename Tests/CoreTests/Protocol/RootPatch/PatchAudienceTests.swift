@@ -20,6 +20,23 @@ import Testing
     audience(links).effort(for: .default, watchers: watchers, members: members, now: now)
   }
 
+  @Test("a publisher sends a rough patch over a fast link to another host") func roughPatches() {
+    func takes(_ link: KnownLink?, at host: String, from asking: String? = nil) -> Bool {
+      var audience = PatchAudience()
+      if let link { audience.note(link, to: host, pushingTo: .default) }
+      return audience.takesRoughPatch(of: .default, from: asking ?? host)
+    }
+    let near = KnownLink(rate: 1e8, roundTrip: .microseconds(50))
+    #expect(
+      takes(Self.fast, at: "127.0.0.1") && takes(near, at: "10.0.0.1") && takes(near, at: "[2001:db8::1]"))
+    #expect(!takes(near, at: "127.0.0.1") && !takes(near, at: "[::1]"))
+    #expect(!takes(Self.slow, at: "10.0.0.1") && !takes(nil, at: "10.0.0.1"))
+    // A new address has the link of the last publisher.
+    #expect(
+      takes(Self.fast, at: "10.0.0.1", from: "10.0.0.2")
+        && !takes(Self.slow, at: "10.0.0.1", from: "10.0.0.2"))
+  }
+
   @Test("a pusher judges its own link, and no other") func pusher() {
     func effort(_ links: [KnownLink?]) -> PatchEffort {
       audience(links).effort(for: .default, watchers: 0, members: 1, pusher: "host-0", now: .zero)

@@ -32,6 +32,15 @@ import Testing
     #expect(cache.chain(key(4, 5, in: 2))?.count == 1)
   }
 
+  @Test("a rough patch is in no chain, and goes when the server's own arrives") func rough() {
+    var cache = RootPatchCache(capacity: 1 << 20)
+    insert([key(1, 2).rough, key(2, 3)], into: &cache)
+    #expect(!cache.knows(key(1, 2)) && cache.chain(key(1, 2)) == nil && cache.chain(key(1, 3)) == nil)
+    #expect(cache.chain(key(1, 2).rough)?.count == 1)
+    insert([key(1, 2)], into: &cache)
+    #expect(!cache.knows(key(1, 2).rough))
+  }
+
   @Test("the cache stays within its capacity, and evicts the least recently used") func eviction() {
     var cache = RootPatchCache(capacity: 25_000)
     insert([key(1, 2), key(2, 3)], bytes: 10_000, into: &cache)

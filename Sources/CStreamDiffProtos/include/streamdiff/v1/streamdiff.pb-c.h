@@ -506,10 +506,14 @@ struct  Streamdiff__V1__Hello
    * receiver, with `takes_patch`: it looks for the base in its earlier versions
    */
   protobuf_c_boolean retains_base;
+  /*
+   * sender, with `awaits_turn`: see "Patches without a base" below
+   */
+  ProtobufCBinaryData base_question;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0, {0,NULL}, NULL, NULL, 0,NULL, 0,NULL, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0, {0,NULL}, NULL, NULL, 0,NULL, 0,NULL, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, {0,NULL} }
 
 
 /*
@@ -1132,10 +1136,14 @@ struct  Streamdiff__V1__PatchOffer
   protobuf_c_boolean overwrites;
   protobuf_c_boolean may_be_partial;
   protobuf_c_boolean may_use_version;
+  /*
+   * the sender has only signatures of the base, so the server should encode a smaller patch
+   */
+  protobuf_c_boolean rough;
 };
 #define STREAMDIFF__V1__PATCH_OFFER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
-    , {0,NULL}, 0, 0, 0, 0, 0 }
+    , {0,NULL}, 0, 0, 0, 0, 0, 0 }
 
 
 /* Streamdiff__V1__StreamDiffRequest methods */
