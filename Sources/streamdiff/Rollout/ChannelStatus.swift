@@ -49,7 +49,15 @@ struct ChannelStatus {
   }
 
   mutating func overview(lagLimit: Duration) async throws -> ChannelOverview {
-    try await overview(of: history(), on: client.status(roots: false), lagLimit: lagLimit).overview
+    let log = try await history()
+    let server = try await client.status(roots: false)
+    let overview = try await overview(of: log, on: server, lagLimit: lagLimit).overview
+    // Machines that refuse the group look silent, and forgetting them would not help.
+    let refusal = Alarm.refused(server.group)
+    if !overview.verdict.isHealthy, server.alarms.contains(refusal) {
+      Output.complain("\(refusal.problem). \(refusal.remedy)")
+    }
+    return overview
   }
 
   /// Empty for a keyspace without versions.

@@ -82,6 +82,8 @@ def test_machines_return_to_a_group_whose_successor_was_stopped(sites):
     east.start()
     group = advised_id(sites, east, "clients refuse group")
     assert printed_id(sites.operate("health", "--timeout=60s", code=1).stdout) == group
+    fresh = {"STREAMDIFF_TOKEN": sites.operator, "XDG_STATE_HOME": sites.work / "fresh"}
+    wait_until(lambda: group in command("health", KEYSPACE, code=None, **fresh).stderr, 120, "the silent machine")
     east.force(group)
     ship(sites, "home")
     sites.operate("health", "--timeout=60s")
