@@ -54,7 +54,7 @@ final class SteppedServer {
   /// - Parameter places: whether the log stores the pieces of a batch in a pack.
   @discardableResult
   func apply(_ command: Command, places: Bool = true) throws -> Applied {
-    let placed = places ? command.placeableBatch.flatMap(replica.place) : nil
+    let placed = places ? command.placeableBatch.flatMap { replica.place($0) } : nil
     return try wait { done in try replica.submit(command, at: placed, now: simulation.now, completion: done) }
       .get()
   }

@@ -99,7 +99,7 @@ final class GrowingGroup {
   func apply(_ command: Command) throws -> Applied {
     try run(for: .seconds(3)) { leader != nil }
     guard let process = leader?.process else { throw ReplicaError(.unavailable, "no member takes writes") }
-    let places = random.oneIn(4) ? nil : command.placeableBatch.flatMap(process.replica.place)
+    let places = random.oneIn(4) ? nil : command.placeableBatch.flatMap { process.replica.place($0) }
     let answer = AsyncCondition<Result<Applied, ReplicaError>?>(nil)
     try process.replica.submit(command, at: places, now: simulation.now) { result in
       answer.withLock { $0 = result }
