@@ -90,14 +90,20 @@ package struct ReleaseDriver {
       do { event = try await performDespiteOutage(action) } catch {
         event = failed(action, ClientFailure(error))
       }
-      switch event {
-      case .read, .named, .waited: break
-      case .pushed(let version) where version == nil || version?.number == unchangedPosition?.version: break
-      default: unchangedPosition = nil
-      }
+      if changesChannel(event) { unchangedPosition = nil }
       machine.step(event)
       record.initialVersion = machine.initialVersion
       if case .wait(_, .canaries) = action { afterCanaries(record) }
+    }
+  }
+
+  private func changesChannel(_ event: ReleaseMachine.Event) -> Bool {
+    switch event {
+    case .read, .named, .waited: return false
+    case .pushed(let version):
+      guard let number = version?.number else { return false }
+      return number != unchangedPosition?.version
+    default: return true
     }
   }
 
