@@ -113,7 +113,7 @@ final class ShippedFiles: Sendable {
     guard let seal = TreeSeal(of: name, at: deployment), let tree = open() else { return nil }
     let entries = seal.entries(in: tree).entries
     let bytecode = entries.filter { entry in
-      entry.isBytecode && (try? tree.status(of: entry.path)).map(entry.state) == .intact
+      entry.isBytecode && (try? tree.status(of: entry.path)).map { entry.state(given: $0) } == .intact
     }
     return Listing(
       entries: Dictionary(entries.lazy.map { ($0.path, $0) }) { first, _ in first },
