@@ -17,7 +17,8 @@ import StreamDiffPublish
     (".env.local.sample", "A=", false), (".environment", "A=1", false), ("sky.env", "texture\0=", false),
     ("prod.env", "A=1", true), ("vault.env", "A=1", true), (".env-prod", "A=1", true),
     ("example.env", "A=", false),
-    ("app-sample.env", "A=", false), ("webpack.env.js", "a=1", false), (".env.vault", "A=1", false),
+    (".env-sample", "A=", false), (".env.schema-registry", "A=1", true), ("schema-registry.env", "A=1", true),
+    (".env.hashicorp-vault", "A=1", true), ("webpack.env.js", "a=1", false), (".env.vault", "A=1", false),
     (".env.encrypted", "eyJpdiI6==", false), (".env.staging.encrypted", "eyJpdiI6==", false),
     (".envrc", "export A=1", true), (".envrc.local", "A=1", true), (".envrc", "use flake", false),
     ("config/master.key", "0f", true), ("shop/config/credentials/production.key", "0f", true),
@@ -148,6 +149,7 @@ import StreamDiffPublish
     #expect(keptBack([], lists, flags + ["*.db"]) == ["a.log"])
     #expect(keptBack(ignored, [lists[0]], flags) == ["a.bak"])
     #expect(keptBack(["*.db"], lists, ["keys/", "other"]) == [".a"])
+    #expect(keptBack(ignored + [".DS_Store"], lists, ["keys/"]) == [".a"], "only a flag narrows a flag")
     #expect(keptBack([], [], []) == paths)
   }
 }

@@ -94,7 +94,7 @@ def test_a_message_wraps_between_words_only_on_a_terminal(fleet):
     for words in (["--dry-run"], ["--via=stable"]):
         command = (BINARY, "publish", "secrets", "wrapped", *words)
         piped = on_terminal(*command, columns=40)[1]
-        shown = on_terminal(*command, columns=40, streams=("stderr",))[0]
+        shown = on_terminal(*command, columns=40, streams=("stderr",))[0].rpartition("\x1b[K")[2]
         assert shown.split() == piped.split() and shown != piped and "SOURCE" not in shown
         for line in shown.splitlines():
             if line.startswith("/"):

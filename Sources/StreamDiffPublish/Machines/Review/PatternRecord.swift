@@ -28,12 +28,12 @@ package struct PatternRecord: Sendable {
   }
 
   /// The patterns that a later release lacks because their file or flag is gone. A file without exclusions counts as gone.
-  /// An edit of a file is the user's decision, and so is a flag that has given way to a narrower pattern.
+  /// An edit of a file is the user's decision, and so is a flag that has given way to a narrower flag.
   func patterns(lostIn later: PatternRecord) -> Set<String> {
     var lost: [String] = []
     var group: [String] = []
     for entry in entries {
-      if entry == Self.ignoreFileMark || entry == Self.listMark {
+      if Self.isMark(entry) {
         if later.entries.count(where: { $0 == entry }) < entries.count(where: { $0 == entry }) {
           lost += group
         }
@@ -42,11 +42,14 @@ package struct PatternRecord: Sendable {
         group.append(entry)
       }
     }
-    let added = Set(later.entries).subtracting(entries).filter { !Exclusions.isException($0) }
+    let flags = later.entries.reversed().prefix { !Self.isMark($0) }
+    let added = Set(flags).subtracting(entries).filter { !Exclusions.isException($0) }
     lost += group.filter { flag in
       let rule = (try? Exclusions([flag])) ?? .none
       return !added.contains { rule.contains($0.trimmingPrefix("/").utf8) }
     }
     return Set(lost).subtracting(later.entries)
   }
+
+  private static func isMark(_ entry: String) -> Bool { entry == ignoreFileMark || entry == listMark }
 }

@@ -17,7 +17,8 @@ package enum SecretContent {
   /// The start of the OIDs of the bags of PKCS #12 (RFC 7292 §4.2). Bags 1 and 2 hold keys, so a trust store has neither.
   private static let bagType: [UInt8] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x0a, 0x01]
 
-  /// Recognizes the formats of PEM, OpenSSH, OpenPGP, PuTTY and PKCS #12.
+  /// Recognizes the formats of PEM, OpenSSH, OpenPGP, PuTTY and PKCS #12. It misses a key bag inside encrypted content, which
+  /// OpenSSL and Java do not write.
   package static func holdsKey(_ content: UnsafeRawBufferPointer) -> Bool {
     if content.starts(with: "PuTTY-User-Key-File-".utf8) { return true }
     let isDER = content.first == 0x30

@@ -69,7 +69,9 @@ package enum SecretFile {
   /// Whether a name is `.env`, `.envrc`, or a variant such as `.env.production` or `production.env`.
   private static func hasVariables(_ name: ArraySlice<UInt8>) -> Bool {
     guard name.starts(with: ".env".utf8) || name.ends(with: ".env") else { return false }
-    let words = PathText.string(Array(name)).split(whereSeparator: ".-_".contains)
+    let text = PathText.string(Array(name)).replacing(".env-", with: ".env.").replacing(
+      ".env_", with: ".env.")
+    let words = text.split(separator: ".")
     let isVariant = words.first == "env" || words.first == "envrc" || words.last == "env"
     return isVariant && words.last != "vault" && harmlessWords.isDisjoint(with: words)
   }
