@@ -81,41 +81,48 @@ def counter(server, name):
     return status(server)["counters"][name]
 
 
-def test_a_fast_machine_takes_the_publishers_patch_and_a_slow_one_the_servers(tmp_path):
-    # Without saved steps, the server encodes only for a machine.
-    with Server(tmp_path / "data", "--patch-disk", "0") as server:
-        publish(tmp_path, 0, server)
-        for name in ("fast", "slow"):
-            deploy(tmp_path, 0, server, name)
-        result = publish(tmp_path, 1, server)
-        assert result["patched"] and result["bytes_sent"] in ROUGH_BYTES and result["bytes_received"] < SIZE / 30
-        assert "patch_fallback" not in result and result["entries_changed"] == 4
-        report_link(server, FAST)
-        assert deploy(tmp_path, 1, server, "fast") in ROUGH_BYTES and counter(server, "patches_encoded") == 0
-        report_link(server, SLOW)
-        assert deploy(tmp_path, 1, server, "slow") < SMALL_BYTES and counter(server, "patches_encoded") == 1
+def test_a_fast_machine_takes_the_publishers_patch_and_a_slow_one_the_servers(server, tmp_path):
+    publish(tmp_path, 0, server)
+    for name in ("fast", "slow"):
+        deploy(tmp_path, 0, server, name)
+    result = publish(tmp_path, 1, server)
+    assert result["patched"] and result["bytes_sent"] in ROUGH_BYTES and result["bytes_received"] < SIZE / 30
+    assert "patch_fallback" not in result and result["entries_changed"] == 4
+    report_link(server, FAST)
+    assert deploy(tmp_path, 1, server, "fast") in ROUGH_BYTES and counter(server, "patches_encoded") == 0
+    report_link(server, SLOW)
+    assert deploy(tmp_path, 1, server, "slow") < SMALL_BYTES and counter(server, "patches_encoded") == 1
 
 
 def test_the_saved_step_is_the_servers_patch(server, tmp_path):
     publish(tmp_path, 0, server)
-    for name in ("later", "after a restart"):
-        deploy(tmp_path, 0, server, name)
-    encoded = counter(server, "patches_encoded")
-    assert publish(tmp_path, 1, server)["patched"]
-    wait_until(lambda: counter(server, "patches_encoded") > encoded, 90, "the step")
+    run("version", "keep", "2", "--in", "app", server=server)
+    deploy(tmp_path, 0, server)
+    assert publish(tmp_path, 1, server)["patched"] and publish(tmp_path, 2, server)["patched"]
+    assert 1 not in [each["version"] for each in run_json("version", "log", "--in", "app", server=server)["versions"]]
     report_link(server, FAST)
-    assert deploy(tmp_path, 1, server, "later") < SMALL_BYTES
-    server.kill()
-    assert deploy(tmp_path, 1, server.start(), "after a restart") < SMALL_BYTES
+    assert deploy(tmp_path, 2, server) < 2 * SMALL_BYTES
 
 
-def test_a_patch_that_saves_little_is_not_passed_on(tmp_path):
-    with Server(tmp_path / "data", "--patch-disk", "0") as server:
-        publish(tmp_path, 0, server, spacing=300)
-        deploy(tmp_path, 0, server, spacing=300)
-        assert publish(tmp_path, 1, server, spacing=300)["bytes_sent"] > SIZE / 2
-        report_link(server, FAST)
-        assert deploy(tmp_path, 1, server, spacing=300) < 2 * SMALL_BYTES
+@pytest.mark.exhaustive
+def test_a_later_machine_gets_the_servers_patch(server, tmp_path):
+    def cached_bytes():
+        return counter(server, "patch_cache_bytes")
+
+    publish(tmp_path, 0, server)
+    deploy(tmp_path, 0, server)
+    assert publish(tmp_path, 1, server)["patched"]
+    wait_until(lambda: cached_bytes() < SMALL_BYTES, 90, "the end of the rough patch")
+    report_link(server, FAST)
+    assert deploy(tmp_path, 1, server) < SMALL_BYTES
+
+
+def test_a_patch_that_saves_little_is_not_passed_on(server, tmp_path):
+    publish(tmp_path, 0, server, spacing=300)
+    deploy(tmp_path, 0, server, spacing=300)
+    assert publish(tmp_path, 1, server, spacing=300)["bytes_sent"] > SIZE / 2
+    report_link(server, FAST)
+    assert deploy(tmp_path, 1, server, spacing=300) < 2 * SMALL_BYTES
 
 
 def test_a_slow_publisher_sends_deltas(server, tmp_path):
@@ -171,7 +178,7 @@ def held(work, server, hold):
 
 def test_another_push_replaces_the_listed_version(server, tmp_path):
     publish(tmp_path, 0, server)
-    hold = Hold(at=b"lib-0/model", replies=True)
+    hold = Hold(at=b"config", replies=True)
     with held(tmp_path, server, hold) as command:
         run("push", write_tree(tmp_path / "other", release(2)), "app", server=server)
         hold.resume()

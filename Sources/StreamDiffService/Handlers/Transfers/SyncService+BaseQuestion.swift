@@ -7,12 +7,20 @@ import StreamDiffWire
 /// Tells a publisher without a copy of the newest version what it needs for a patch. See `SignatureBase`.
 extension SyncService {
   private static let answerBytes: Int = 256 << 10
+  /// Each holds a view and a few megabytes. Further publishers compare.
+  private static let maximumQuestions: Int = 8
 
   /// Ends without a complete answer if the publisher should compare. It holds neither the writer's turn nor a slot, because the
   /// push that runs beside it may have the last one.
   func answerQuestion(in hello: Hello, on stream: ServerStream) async throws {
     let (name, settings) = (hello.keyspace, tuning.settings(for: stream.peer))
-    guard hello.role == .sender, !hello.isCompareOnly, settings.delta == .auto, !settings.wantsFewestBytes,
+    let others = runningQuestions.withLock { count in
+      defer { count += 1 }
+      return count
+    }
+    defer { runningQuestions.withLock { $0 -= 1 } }
+    guard others < Self.maximumQuestions, hello.role == .sender, !hello.isCompareOnly,
+      settings.delta == .auto, !settings.wantsFewestBytes,
       replica.store.keyspace(named: name)?.kind == .directory
     else { return }
     let mayList = replica.patches.takesRoughPatch(of: name, from: stream.peer)

@@ -23,6 +23,7 @@ struct SyncService: Sendable {
   let reads: ReadGate
   /// The pulls of a fleet all ask about the same root.
   let lastArchiveCheck = AsyncCondition<(root: Digest, isArchive: Bool)?>(nil)
+  let runningQuestions: AsyncCondition<Int> = AsyncCondition(0)
   let filteredTrees: FilteredTrees = FilteredTrees()
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Sync": .stream(sync)]) }

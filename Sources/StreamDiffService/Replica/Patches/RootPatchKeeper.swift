@@ -18,6 +18,8 @@ import Synchronization
 final class RootPatchKeeper: Sendable {
   /// The time from a seal to its encoding, unless a receiver asks sooner. It lets the push finish first.
   static let delay = Duration.seconds(1)
+  /// How long machines get a rough patch. For a later one, the server encodes its own.
+  private static let roughLifetime: Duration = .seconds(30)
   /// How often the disk is checked while there are views or files.
   private static let diskPeriod = Duration.seconds(1)
   /// How long pushes keep no views after the disk was short of space. A push that frees it may lift the disk above the
@@ -107,6 +109,11 @@ final class RootPatchKeeper: Sendable {
       state.cache.insert(patch, for: patch.isRough ? key.rough : key)
     }
     bell.ring()
+    guard patch.isRough else { return }
+    Task { [weak state] in
+      try? await Task.sleep(for: Self.roughLifetime)
+      state?.update { $0.cache.insert(nil, for: key.rough) }
+    }
   }
 
   /// Drops a patch in memory if it is damaged. The reads of a file check themselves.

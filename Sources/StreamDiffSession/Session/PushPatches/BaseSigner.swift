@@ -37,6 +37,7 @@ package struct BaseSigner: Sendable {
       var previous: [UInt8] = []
       try content.forEachRecord(under: []) { record in
         guard DirectoryKey.isRecord(record.key) else { return }
+        guard writer.bytes.count <= Limits.messageBytes else { throw Fallback.smallGain }
         writer.append(key: record.key, after: &previous)
         writer.append(record.digest.leadingWord >> 32, bytes: 4)
       }
@@ -75,7 +76,7 @@ package struct BaseSigner: Sendable {
       let file = try FileList(key, in: content)
       guard let head = try file?.head ?? content.value(of: key) else { return false }
       listed += file?.pieces.count ?? 0
-      guard listed <= Self.maximumPieces else { return false }
+      guard listed <= Self.maximumPieces, writer.bytes.count <= Limits.messageBytes else { return false }
       writer.append(head.count)
       writer.bytes += head
       writer.append(file.map { $0.pieces.count + 1 } ?? 0)

@@ -33,6 +33,8 @@ struct RootPatchBuilder {
 
   /// The new values after which a frame ends, in bytes. With a value of the largest size it stays within the format.
   private static let dataBytes: Int = 2 << 20
+  /// The same with `signatures`. Much of such a frame stays after compression, and several frames are in memory at once.
+  private static let signedDataBytes: Int = 512 << 10
   /// The prefix after which a frame ends, unless it has so little data that reading the base would dominate.
   private static let prefixBytes = 6 << 20
   /// A smaller frame is compressed sooner than a thread takes it over.
@@ -133,7 +135,7 @@ struct RootPatchBuilder {
   mutating func makeRoom() throws {
     let references = frame.references
     let isFull =
-      frame.dataBytes >= sampling?.bytes ?? Self.dataBytes
+      frame.dataBytes >= sampling?.bytes ?? (signatures == nil ? Self.dataBytes : Self.signedDataBytes)
       || frame.keyBytes + references.keyBytes >= RootPatchLimits.keyBytes / 2
       || frame.steps.count + frame.valueKeys.count >= RootPatchLimits.steps - 2
       || references.pieceCount >= RootPatchLimits.steps / 2
