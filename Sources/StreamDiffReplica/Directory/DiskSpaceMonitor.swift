@@ -62,9 +62,12 @@ final class DiskSpaceMonitor: Sendable {
 
   var availableBytes: UInt64 { state.withLock { $0.available } }
 
-  /// The bytes that a compaction may write without making the disk refuse deletions.
+  /// The bytes that a compaction may write without making the disk refuse deletions. If it refuses them already, only a
+  /// compaction can free it, and may write as much as a flush.
   var rewritableBytes: UInt64 {
-    state.withLock { $0.available - min($0.available, max(segmentBytes, $0.deletionFloor)) }
+    state.withLock {
+      $0.available - min($0.available, $0.available >= $0.deletionFloor ? $0.deletionFloor : segmentBytes)
+    }
   }
 
   /// Whether a large disk stays above its floor with so much more garbage.
