@@ -24,8 +24,9 @@ package struct ChannelRestore {
   /// Words the advice to repeat the restore for only one channel, or with further flags.
   package typealias Advice = @Sendable (_ channel: VersionTag?, _ flags: [String]) -> String
 
-  /// The last read of the channels. Each read lists all versions, so the releases that have nothing to move share one.
+  /// The last read of channels. Each read lists all versions, so consecutive releases that have nothing to move share one.
   private final class Reading {
+    var steps: [Step] = []
     var positions: [ChannelPosition] = []
     var expiry: ContinuousClock.Instant = .now
   }
@@ -72,7 +73,6 @@ package struct ChannelRestore {
     let live: VersionLog? = try await liveLog()
     let plan: RestorePlan = try checkedPlan(of: history, scope, over: live ?? VersionLog())
     let positions = try await server.versions.positions(of: plan.channels.map(\.name))
-    reading.positions = positions
     for position in positions { try check(position, allowing: options.allowed, in: plan) }
 
     // The channels of one backup need not resemble each other, so a restore that is repeated after a kill must not judge
@@ -97,6 +97,7 @@ package struct ChannelRestore {
       }
       steps.append(step)
     }
+    reading.steps = steps
     return steps
   }
 
@@ -244,10 +245,11 @@ package struct ChannelRestore {
   private func unchangedPosition(for step: Step) async -> ChannelPosition? {
     guard !step.moves else { return nil }
     if .now >= reading.expiry {
+      let rest: ArraySlice<Step> = reading.steps.drop { $0.target.channel != step.target.channel }
       // The release reports the failure of its own read.
       guard
         let positions = try? await server.versions.positions(
-          of: reading.positions.map(\.channel), findsDeployFiles: true)
+          of: rest.prefix { !$0.moves }.map(\.target.channel), findsDeployFiles: true)
       else { return nil }
       (reading.positions, reading.expiry) = (positions, .now + Self.readingLifetime)
     }

@@ -119,7 +119,10 @@ package struct KeyspaceRollout: Sendable {
     }
     if let listed, listed.version >= outcome.version.number { return listed }
     let log = try? await withDeadline(.now + RolloutPace.pauses.upperBound) {
-      try await client.versions(of: keyspace).log()
+      // Only the whole log tells that the tag is missing.
+      let versions: KeyspaceVersions = client.versions(of: keyspace)
+      if let log = try? await versions.log(of: tag) { return log }
+      return try await versions.log()
     }
     guard let log else { return listed }
     return log.versions.first { $0.tags.contains(tag) }.map(MachineReport.Content.init)

@@ -204,32 +204,44 @@ public struct KeyspaceVersions: Sendable {
   package func position(of channel: VersionTag, findsDeployFiles: Bool = false) async throws(ClientFailure)
     -> ChannelPosition
   {
-    try await positions(of: [channel], findsDeployFiles: findsDeployFiles)[0]
+    try await positions(of: channel, and: [], findsDeployFiles: findsDeployFiles)[0]
   }
 
-  /// The positions of many channels, by name. One answer usually has all of them, but only one if the server has 0.10.0.
-  package func positions(of channels: [VersionTag], findsDeployFiles: Bool = false)
-    async throws(ClientFailure)
+  /// The position of a channel, and then those of as many others as one answer has.
+  private func positions(of channel: VersionTag, and others: ArraySlice<VersionTag>, findsDeployFiles: Bool)
+    async throws(ClientFailure) -> [ChannelPosition]
+  {
+    do {
+      let names: [String] = others.prefix(VersionLog.TagHistory.maximumCount).map(\.description)
+      let answer: VersionLog = try await log(
+        of: "", findsDeployFiles: findsDeployFiles, movesOf: channel.description, and: names)
+      let first: ChannelPosition = ChannelPosition(of: channel, in: answer)
+      return [first] + zip(others, answer.otherTags).map(first.sibling)
+    } catch {
+      guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
+      return ([channel] + others).map { ChannelPosition(of: $0, in: nil) }
+    }
+  }
+
+  /// The positions of many channels, by name. A server of 0.10.0 needs a call for each, of which 16 run at a time.
+  package func positions(of channels: [VersionTag], findsDeployFiles: Bool = false) async throws
     -> [ChannelPosition]
   {
-    var positions: [ChannelPosition] = []
-    while let next = channels.dropFirst(positions.count).first {
-      let others = channels.dropFirst(positions.count + 1).prefix(VersionLog.TagHistory.maximumCount)
-      var answer: VersionLog?
-      do {
-        answer = try await log(
-          of: "", findsDeployFiles: findsDeployFiles, movesOf: next.description,
-          and: others.map(\.description))
-      } catch {
-        guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
+    try await withThrowingTaskGroup(of: ChannelPosition.self) { group in
+      var positions: [ChannelPosition] = []
+      while let next = channels.dropFirst(positions.count).first {
+        let read: [ChannelPosition] = try await self.positions(
+          of: next, and: channels.dropFirst(positions.count + 1), findsDeployFiles: findsDeployFiles)
+        positions += read
+        if read.count == 1 { break }
       }
-      let first: ChannelPosition = ChannelPosition(of: next, in: answer)
-      positions +=
-        [first]
-        + zip(others, answer?.otherTags ?? others.map { _ in .init(moves: [], rollout: nil) }).map(
-          first.sibling)
+      for (count, channel) in channels.dropFirst(positions.count).enumerated() {
+        if count >= 16, let position = try await group.next() { positions.append(position) }
+        group.addTask { try await position(of: channel, findsDeployFiles: findsDeployFiles) }
+      }
+      for try await position in group { positions.append(position) }
+      return positions.sorted { $0.channel < $1.channel }
     }
-    return positions.sorted { $0.channel < $1.channel }
   }
 
   /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
