@@ -11,6 +11,8 @@ public final class ReplicaSink: SyncSink {
 
   /// Operation bytes in one command.
   private static let commandBytes = 1 << 20
+  /// The bytes in flight while commands share syncs: enough to fill one.
+  private static let sharingBytes: Int = 10 << 20
   /// Commands in flight: one being synced, one being applied, two that wait so that neither idles. With packs, the pieces of
   /// further ones are being written.
   ///
@@ -153,7 +155,10 @@ public final class ReplicaSink: SyncSink {
     // The session goes on receiving while a pack is synced.
     if placesPieces { placeWaiting() } else { await proposeWaiting() }
     // The receiver's credit may let its sender have more on the way.
-    await state.wait { [self] in $0.acceptedBytes <= commandLimit($0) * Self.commandBytes ? () : nil }
+    await state.wait { [self] in
+      $0.acceptedBytes <= ($0.sharesSyncs ? Self.sharingBytes : commandLimit($0) * Self.commandBytes)
+        ? () : nil
+    }
   }
 
   /// Lets the runs of a client's push wait for further ones, as `BatchFill` decides. Plain keys never wait.
@@ -439,9 +444,4 @@ public final class ReplicaSink: SyncSink {
       for run in failed { run.done(.failure(error)) }
     }
   }
-}
-
-extension Hello {
-  /// The keyspace whose roles and rules apply to the session: `NAME` for `NAME@deadlines`.
-  var governingKeyspace: KeyspaceName { keyspace.deadlinesOwner ?? keyspace }
 }

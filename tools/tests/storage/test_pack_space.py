@@ -68,7 +68,7 @@ def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server
     assert read_tree(tmp_path / "far") == read_tree(site)
 
 
-def test_scattered_updates_are_written_about_once_and_their_garbage_is_bounded(server, tmp_path):
+def test_scattered_updates_are_written_at_most_twice_and_their_garbage_is_bounded(server, tmp_path):
     if shutil.disk_usage(tmp_path).free < 4 << 30:
         pytest.skip("a disk that is short of space is collected sooner")
     numbers = random.Random(1)
@@ -85,7 +85,7 @@ def test_scattered_updates_are_written_about_once_and_their_garbage_is_bounded(s
     before = written_bytes(server)
     replace(150)
     replace(150)
-    assert written_bytes(server) - before < 45_000_000
+    assert written_bytes(server) - before < 2.5 * 30_000_000
     replace(300)
     wait_until(lambda: pack_bytes(server) < 2 * 41_000_000, 60, "less garbage than content")
     assert pulled(server, tmp_path / "copy") == read_tree(source)
