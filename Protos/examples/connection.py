@@ -17,7 +17,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 # With this metadata, any member of a group passes a call on to the leader if it cannot serve it.
 RELAY: Metadata = (("streamdiff-relay", "yes"),)
-DEFAULT_SERVER = os.environ.get("STREAMDIFF_SERVER", "127.0.0.1:7400").split(",")[0]
+DEFAULT_SERVERS = os.environ.get("STREAMDIFF_SERVER", "127.0.0.1:7400")
 TOKEN_PREFIX = b"sdtoken1"
 HEALTH_TIMEOUT_SECONDS = 10
 SERVING = b"\x08\x01"  # an encoded HealthCheckResponse
@@ -29,7 +29,7 @@ class Failure(Exception):
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("connection")
-    group.add_argument("--server", metavar="HOST:PORT", help=f"default: the token's servers, or {DEFAULT_SERVER}")
+    group.add_argument("--server", metavar="HOST:PORT,…", help=f"default: the token's servers, or {DEFAULT_SERVERS}")
     group.add_argument("--token-file", type=Path, metavar="FILE", help="default: the token in STREAMDIFF_TOKEN")
     group.add_argument("--tls-ca", type=Path, metavar="FILE", help="the certificate of the server's CA")
     group.add_argument("--tls-cert", type=Path, metavar="FILE", help="this client's certificate")
@@ -39,19 +39,20 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
 def connect(options: argparse.Namespace) -> grpc.Channel:
     """Without TLS files or a token, the connection is not encrypted."""
     files = [options.tls_ca, options.tls_key, options.tls_cert]
+    servers, credentials = DEFAULT_SERVERS.split(","), None
     if any(files):
         if not all(files) or options.token_file:
             raise Failure("give either --token-file, or all of --tls-ca, --tls-cert and --tls-key")
-        servers, credentials = [DEFAULT_SERVER], grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
+        credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
     elif options.token_file:
         servers, credentials = _decode_token(options.token_file.read_bytes())
     elif "STREAMDIFF_TOKEN" in os.environ:
         servers, credentials = _decode_token(os.fsencode(os.environ["STREAMDIFF_TOKEN"]))
-    else:
-        return grpc.insecure_channel(options.server or DEFAULT_SERVER)
     if options.server:
-        servers = [options.server]
-    channels = [grpc.secure_channel(server, credentials) for server in servers]
+        servers = options.server.split(",")
+    channels = [
+        grpc.secure_channel(each, credentials) if credentials else grpc.insecure_channel(each) for each in servers
+    ]
     chosen = channels[0] if len(channels) == 1 else _first_serving(channels)
     for channel in channels:
         if channel is not chosen:

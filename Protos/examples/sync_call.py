@@ -15,6 +15,11 @@ from connection import RELAY, Failure, Metadata
 SILENCE_SECONDS = 60
 
 
+class Silence(Failure):
+    def __init__(self) -> None:
+        super().__init__(f"the server has been silent for {SILENCE_SECONDS} s")
+
+
 class SyncCall:
     """Use it in a `with` block, which half-closes the call at its end, and cancels it after an exception."""
 
@@ -24,6 +29,7 @@ class SyncCall:
         self._inbox: queue.SimpleQueue[StreamDiffResponse | Exception] = queue.SimpleQueue()
         self._room = threading.Semaphore(1)
         self._has_ended = False
+        self._last_heard = time.monotonic()
         metadata += (*RELAY, ("streamdiff-heartbeat", "yes"))
         self._call = StreamDiffStub(channel).Sync(self._requests(), metadata=metadata)
         self._reader = threading.Thread(target=self._read_responses, daemon=True)
@@ -50,8 +56,14 @@ class SyncCall:
     def send(self, request: StreamDiffRequest) -> None:
         """Waits until gRPC has taken the previous message. If the call has ended, `receive` reports why."""
         if not self._has_ended:
-            self._room.acquire()
+            while not self._room.acquire(timeout=SILENCE_SECONDS):
+                if time.monotonic() - self._last_heard > SILENCE_SECONDS:
+                    raise Silence()
             self._outbox.put(request)
+
+    def wake(self) -> None:
+        """Lets `receive` return a heartbeat now. Any thread may call it."""
+        self._inbox.put(StreamDiffResponse())
 
     def can_receive(self) -> bool:
         return not self._inbox.empty()
@@ -61,7 +73,7 @@ class SyncCall:
         try:
             response = self._inbox.get(timeout=SILENCE_SECONDS)
         except queue.Empty:
-            raise Failure(f"the server has been silent for {SILENCE_SECONDS} s") from None
+            raise Silence() from None
         if isinstance(response, Exception):
             raise response
         return response
@@ -74,6 +86,7 @@ class SyncCall:
     def _read_responses(self) -> None:
         try:
             for response in self._call:
+                self._last_heard = time.monotonic()
                 self._inbox.put(response)
             self._inbox.put(Failure("the server has ended the session early"))
         except grpc.RpcError as error:

@@ -46,6 +46,7 @@ class Store(NamedTuple):
     """A running group whose first member leads."""
 
     leader: str
+    follower: str
     pids: list[int]
     put_method: str
     key_field: int
@@ -82,6 +83,7 @@ def our_group(lab: Lab | None, binary: Path = BINARY) -> Iterator[Store]:
                 wait_until(lambda: group.leader() is first, 30, "the first member to lead")
             yield Store(
                 leader=first.address,
+                follower=group.replicas[1].address,
                 pids=[replica.pid for replica in group.replicas],
                 put_method="/streamdiff.v1.KeyValue/Put",
                 key_field=2,
@@ -91,15 +93,16 @@ def our_group(lab: Lab | None, binary: Path = BINARY) -> Iterator[Store]:
 
 
 @contextlib.contextmanager
-def etcd_group(lab: Lab | None) -> Iterator[Store]:
+def etcd_group(lab: Lab | None, program: str | None = None) -> Iterator[Store]:
     flags = (f"--heartbeat-interval={HEARTBEAT_MS}", f"--election-timeout={ELECTION_MS}")
     with scratch() as work:
-        group = Etcd(Path(work), *flags, hosts=(lab.left, lab.right, lab.right) if lab else ())
+        group = Etcd(Path(work), *flags, hosts=(lab.left, lab.right, lab.right) if lab else (), program=program)
         try:
             first = group.addresses[0]
             group.transfer_leader(first)
             yield Store(
                 leader=first,
+                follower=group.addresses[1],
                 pids=group.pids,
                 put_method="/etcdserverpb.KV/Put",
                 key_field=1,

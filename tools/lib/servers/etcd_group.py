@@ -20,8 +20,8 @@ def etcd_program() -> str:
     return str(path)
 
 
-def etcd_version() -> str:
-    return subprocess.check_output([etcd_program(), "--version"], text=True).splitlines()[0].split()[-1]
+def etcd_version(program: str | None = None) -> str:
+    return subprocess.check_output([program or etcd_program(), "--version"], text=True).splitlines()[0].split()[-1]
 
 
 class Etcd:
@@ -38,6 +38,7 @@ class Etcd:
         ports: Mapping[int, int] = {},
         advertised: Mapping[int, int] = {},
         hosts: Sequence[Host] = (),
+        program: str | None = None,
     ) -> None:
         ips = [hosts[number].address if hosts else "127.0.0.1" for number in MEMBERS]
         self.clients = [free_port() for _ in MEMBERS]
@@ -49,7 +50,13 @@ class Etcd:
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         for number in MEMBERS:
             client, peer = f"http://{self.addresses[number]}", f"http://{ips[number]}:{peers[number]}"
-            command = [etcd_program(), "--name", f"m{number}", "--data-dir", str(directory / f"etcd-{number}")]
+            command = [
+                program or etcd_program(),
+                "--name",
+                f"m{number}",
+                "--data-dir",
+                str(directory / f"etcd-{number}"),
+            ]
             command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer]
             command += ["--initial-advertise-peer-urls", known[number], "--initial-cluster", cluster]
             command += ["--initial-cluster-state", "new", "--log-level", "error", *arguments]

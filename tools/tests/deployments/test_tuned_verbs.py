@@ -75,7 +75,7 @@ def test_a_patch_keeps_to_the_rate_and_names_the_flags_that_it_ignores(tmp_path,
     assert result["controller"]["encoding"] == "patch" and result["controller"]["bytes_per_second"] < 250_000
     pulled, seconds = timed("deploy", "app", tmp_path / "web", "--once", *flags, server=server)
     assert json.loads(pulled.stdout)["patches"] == 1 and seconds > 2
-    assert all("to which --chunk-max does not apply" in each.stderr for each in (done, pulled))
+    assert all(json.loads(each.stdout)["controller"]["not_applied"] == ["chunk-max"] for each in (done, pulled))
     unchanged = run_json("publish", source, "app", server=server)["controller"]
     assert unchanged.keys() == result["controller"].keys() and unchanged["limit"] is None
 
@@ -101,10 +101,7 @@ def test_no_flag_is_ignored_in_silence(server, source):
     assert f"Write: streamdiff tune chunk-max=32KiB --persist --server {server.address}" in said
     assert "--rate-max" in run("publish", source, "app", "--bwlimit", "100", codes=(64,)).stderr
     run("tune", "level-max=6", server=server)
-    marked = [
-        line.split()[0] for line in run("tune", "codec=none", server=server).stdout.splitlines() if " was " in line
-    ]
-    assert marked == ["codec"]
+    assert run("tune", "codec=none", server=server).stdout.splitlines()[:-1] == ["codec=none, was auto"]
     done = run("publish", source, "app", "--codec=zstd", "--rate-max=1MB", server=server)
     assert "the server has replaced --codec by none" in done.stderr
     assert run_json("tune", "level-max=", server=server)["previous"] == {"level-max": "6"}

@@ -10,7 +10,7 @@ import pytest
 from background_command import BackgroundCommand
 from local_files import write_tree
 from stock_files import module
-from streamdiff_tools import observe, run, run_json
+from streamdiff_tools import Server, observe, run, run_json
 from sync_client import chunk, put_if_absent
 
 # A connection that grpcio has kept would have been measured already.
@@ -31,12 +31,47 @@ def test_a_long_transfer_says_what_limited_it(tmp_path, server, source):
         assert printed.splitlines()[-1].startswith("root ")
 
 
+def test_any_flag_ends_a_transfer_with_the_summary(tmp_path, server):
+    source = write_tree(tmp_path / "source", {"text": random.Random(2).randbytes(100_000).hex().encode()})
+    flags = ["--policy=fixed", "--chunk=8KiB", "--level=5", "--delta=never"]
+    line = r"20\d\.\d kB as 1\d\d\.\d kB, zstd 5; .*limit \(.*B/s, round trip [\d.]+ ms, .*loss, chunks of 8KiB\)\n"
+    with Server(tmp_path / "target") as target:
+
+        def commands(name):
+            return [
+                ("push", source, name, "--server", server.address),
+                ("pull", name, tmp_path / f"{name}-copy", "--server", server.address),
+                ("publish", source, f"{name}-app", "--server", server.address),
+                ("deploy", f"{name}-app", tmp_path / f"{name}-web", "--once", "--server", server.address),
+                ("mirror", name, "--from", server.address, "--to", target.address),
+            ]
+
+        for command in commands("text"):
+            done = run(*command, *flags)
+            assert re.search(line, done.stdout + done.stderr), done
+        for command in commands("json"):
+            figures = run_json(*command, *flags)["controller"]
+            expected = {"encoding": "zstd", "level_min": 5, "level_max": 5, "chunk_min": 8192, "chunk_max": 8192}
+            assert figures.items() >= expected.items() and figures["not_applied"] == [], command
+            assert figures["rtt_seconds"] > 0 and {"loss", "limit"} <= figures.keys()
+
+
+def test_verbose_asks_for_the_summary_too(tmp_path, server):
+    source = write_tree(tmp_path / "source", {"text": b"text"})
+    assert "round trip" not in run("push", source, "quiet", server=server).stdout
+    assert "round trip" not in run("push", source, "-v", "--dry-run", server=server).stdout
+    for command in (("push", source), ("pull", tmp_path / "dest")):
+        assert "round trip" in run(*command, "-v", server=server).stdout
+        assert "no content was sent" in run(*command, "-v", server=server).stdout
+
+
 def test_the_content_of_a_pulled_patch_counts_once(tmp_path, server, source):
     run("push", source, "--atomic", server=server)
     run("pull", tmp_path / "dest", server=server)
     write_tree(source, {"new": random.Random(3).randbytes(500_000).hex().encode()})
     run("push", source, "--atomic", server=server)
-    printed = run("pull", tmp_path / "dest", "--rate-max", "300kB", server=server).stdout
+    printed = run("pull", tmp_path / "dest", "--rate-max", "300kB", "--level-max", "2", server=server).stdout
+    assert "encoded beforehand as a patch, to which --level-max does not apply" in printed
     assert re.search(r"^1\.0 MB as 5\d\d\.\d kB, in patches", printed, re.MULTILINE), printed
 
 
@@ -80,16 +115,27 @@ def test_a_sum_that_would_starve_sessions_is_refused(command):
 def test_tune_marks_changes_and_reaches_all_members(group):
     first, second, third = group.replicas
     group.agreed()
-    lines = run("tune", "level-max=6", server=second).stdout.splitlines()
+    change, outcome = run("tune", "level-max=6", "level-min=-7", server=second).stdout.splitlines()
+    assert change == "level-max=6, was 12" and outcome.startswith(f"changed member 2 at {second.address}")
+    assert (
+        run("tune", "level-max=6", server=second).stdout == f"member 2 at {second.address} has these values already\n"
+    )
+    lines = run("tune", server=second).stdout.splitlines()
     (changed,) = (line for line in lines if "* (default: " in line and line.startswith("level-"))
     assert changed.split()[:2] == ["level-max", "6"] and "highest zstd level" in changed
-    assert lines[-1].startswith(f"changed member 2 at {second.address}")
     members = run_json("tune", "--all", server=first)["members"]
     assert {each["node_id"]: each["settings"]["level-max"] for each in members} == {1: "12", 2: "6", 3: "12"}
     third.stop()
     done = run("tune", "--all", "level-max=3", server=first, codes=(4,))
     assert f"member 3 at {third.address} was not tuned" in done.stderr
     assert done.stdout.count("level-max=3") == 2
+
+
+def test_tune_names_the_peers_whose_settings_it_has_changed(server):
+    said = run("tune", "rate-max=1MB", "--peer", "127.0.0.9", server=server).stdout
+    assert said.splitlines()[:-1] == ["for 127.0.0.9: rate-max=1MB/s, was none"]
+    said = run("tune", "--reset", "all", server=server).stdout
+    assert said.splitlines()[:-1] == ["for 127.0.0.9: removed rate-max=1MB/s"]
 
 
 def test_tune_says_why_a_removed_setting_stays(server):

@@ -62,6 +62,18 @@ def test_changed_files_travel_as_patches(forced, tmp_path, flags):
     assert_stored(forced, tree.path, tmp_path.name)
 
 
+@pytest.mark.parametrize("choice", ["never", "auto"])
+def test_the_leader_leaves_a_typed_delta_alone(forced, tmp_path, choice):
+    tree = ChangingTree(tmp_path / "tree")
+    push = ("push", tree.path, "--keyspace", tmp_path.name, "--delta", choice, "--json")
+    run(*push, server=forced)
+    tree.change()
+    done = run(*push, server=forced)
+    assert "has replaced" not in done.stderr
+    assert choice == "auto" or json.loads(done.stdout)["bytes_sent"] > TREE_BYTES
+    assert_stored(forced, tree.path, tmp_path.name)
+
+
 @pytest.mark.exhaustive
 def test_a_renamed_directory_travels_as_patches(forced, tmp_path):
     tree = ChangingTree(tmp_path / "tree")

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -37,11 +38,26 @@ class Examples:
         self.work = work
         self.saved = work / "saved.json"
 
-    def run(self, name, *arguments, code=0):
+    def _invocation(self, name, arguments):
         stubs = Path(module("files_pb2").__file__).parents[2]
         command = [sys.executable, "-B", PROTOS / "examples" / name, *map(str, arguments)]
-        environment = os.environ | {"PYTHONPATH": str(stubs)}
-        done = subprocess.run(command, cwd=self.work, env=environment, capture_output=True, text=True, timeout=300)
+        return {"args": command, "cwd": self.work, "env": os.environ | {"PYTHONPATH": str(stubs)}, "text": True}
+
+    @contextlib.contextmanager
+    def following(self, address):
+        """Yields the process of `stream_delta.py --follow`."""
+        invocation = self._invocation("stream_delta.py", ["--follow", "default", "--server", address])
+        with subprocess.Popen(**invocation, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def follow(self, address, lines, code=0):
+        return self.run("stream_delta.py", "--follow", "default", "--server", address, stdin=lines, code=code)
+
+    def run(self, name, *arguments, stdin=None, code=0):
+        done = subprocess.run(**self._invocation(name, arguments), input=stdin, capture_output=True, timeout=300)
         assert done.returncode == code and "Traceback" not in done.stderr, done.stdout + done.stderr
         return done.stderr if code else done.stdout
 
@@ -142,6 +158,63 @@ def test_a_delta_holds_only_the_changes(server, examples):
     assert examples.pull(server.address) == {}
 
 
+def test_a_followed_input_gets_a_root_for_each_line(server, examples):
+    printed = examples.follow(
+        server.address, '\ufeff{"a": "1", "b": "2"}\r\n\r\n{}\n{"a": null}\n{"b": ""}\n{"c": "3"}'
+    )
+    both = {b"a": b"1", b"b": b"2"}
+    contents = {1: both, 3: both, 4: {b"b": b"2"}, 5: {b"b": b""}, 6: {b"b": b"", b"c": b"3"}}
+    assert printed.splitlines() == [f"line {n}: root {sync_client.root_of(each).hex()}" for n, each in contents.items()]
+    assert examples.follow(server.address, "") == ""
+
+
+@pytest.mark.parametrize("line", ["{", "[]", '{"a": 1}', '{"": "v"}'])
+def test_a_bad_line_ends_the_input_behind_the_lines_before_it(server, examples, line):
+    assert "line 2: " in examples.follow(server.address, f'{{"a": "1"}}\n{line}\n{{"b": "2"}}\n', code=1)
+    assert examples.pull(server.address) == {"a": "1"}
+
+
+def test_a_followed_input_survives_the_loss_of_the_leader(group, examples):
+    leader = group.leader()
+    with examples.following(group.address) as process:
+        for start in range(0, 300, 100):
+            process.stdin.writelines(
+                json.dumps({f"{n}": "v", "last": f"{n}"}) + "\n" for n in range(start, start + 100)
+            )
+            process.stdin.flush()
+            printed = [process.stdout.readline()]
+            if start == 100:
+                leader.kill()
+            printed += [process.stdout.readline() for _ in range(99)]
+            assert [line.split(":")[0] for line in printed] == [f"line {start + n + 1}" for n in range(100)]
+        process.stdin.close()
+        assert process.wait(120) == 0
+    content = {b"%d" % number: b"v" for number in range(300)} | {b"last": b"299"}
+    assert printed[-1].split()[-1] == keyspace(group.leader())["root"] == sync_client.root_of(content).hex()
+
+
+def test_a_followed_input_adopts_the_operators_limits(server, examples):
+    line = json.dumps({"key": random.Random(1).randbytes(20_000).hex()}) + "\n"
+    run("tune", "chunk-max=4KiB", "rate-max=10kB", "codec=none", server=server)
+    chunks = []
+
+    def note(message):
+        if message.HasField("chunk"):
+            chunks.append((time.monotonic(), len(message.diff_patch), message.chunk.codec))
+
+    with tapped(server, note) as address, examples.following(address) as process:
+        # The hint arrives before the first result.
+        for text in ("{}\n", line):
+            start = time.monotonic()
+            process.stdin.write(text)
+            process.stdin.flush()
+            assert "root" in process.stdout.readline()
+    times, sizes, codecs = zip(*chunks, strict=True)
+    assert max(sizes) == 4096 and set(codecs) == {0}
+    # A busy machine can only make this longer.
+    assert times[-1] - start >= sum(sizes[:-1]) / 10_000
+
+
 def test_an_empty_keyspace_differs_from_a_missing_one(server, examples):
     assert "no keyspace default" in examples.refused_pull(server.address)
     examples.stream(server.address, {}, {})
@@ -168,8 +241,9 @@ def test_more_than_the_credit_travels_both_ways_in_the_recommended_chunks(server
     with tapped(server, messages.append) as address:
         examples.stream(address, {}, large)
     recommended = {message.hint.recommended_chunk for message in messages} - {0}
-    sizes = [len(message.diff_patch) for message in messages if message.HasField("chunk")]
-    assert sizes[0] > 20_000 >= max(recommended) and set(sizes[-20:-1]) <= recommended
+    sizes = [message.chunk.plain_length for message in messages if message.HasField("chunk")]
+    assert 20_000 >= max(recommended) and set(sizes[-20:-1]) <= recommended
+    assert sum(len(message.diff_patch) for message in messages) < sum(sizes) / 2
     assert examples.pull(server.address) == large
 
 
