@@ -25,6 +25,11 @@ RETRY_SECONDS = 0.2
 TRANSIENT = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL", "UNKNOWN")
 
 
+def _is_transient(error: grpc.RpcError) -> bool:
+    """A former leader names its successor."""
+    return error.code().name in TRANSIENT or "streamdiff-leader" in dict(error.trailing_metadata() or ())
+
+
 class Patch(NamedTuple):
     # The caller's number for the patch; None for an empty one that only keeps the call alive.
     number: int | None
@@ -70,7 +75,7 @@ class PatchStream:
                 with connect(self._options) as channel, SyncCall(channel) as self._call:
                     return self._send_all(self._call)
             except (grpc.RpcError, Silence) as error:
-                is_transient = isinstance(error, Silence) or error.code().name in TRANSIENT
+                is_transient = isinstance(error, Silence) or _is_transient(error)
                 if self._failing_since is None:
                     self._failing_since = time.monotonic()
                     if is_transient and self._hello.resumes:

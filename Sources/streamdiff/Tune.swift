@@ -70,7 +70,8 @@ struct Tune: ClientCommand {
     var reset = reset
     for change in changes {
       guard let equals = change.firstIndex(of: "=") else {
-        throw ValidationError("'\(change)' is not NAME=VALUE")
+        throw ValidationError(
+          "'\(change)' is not NAME=VALUE; `streamdiff tune` without arguments shows all values")
       }
       let (name, value) = (String(change[..<equals]), String(change[change.index(after: equals)...]))
       if value.isEmpty { reset.append(name) } else { settings.append(Setting(name: name, value: value)) }

@@ -187,7 +187,8 @@ struct MirrorSource: Sendable {
       origin.deletedCount = try await pool.run { try changes?.deletions(at: clock.now) }
     }
     try await stream.send(.origin(origin))
-    let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
+    let transport = RoundTransport(
+      stream: stream, origin: origin, settings: start.settings, meter: options.meter)
     let patches = MirrorPatches(keeper: replica.patches, transport: transport, options: options)
     if case .session(let hello) = try await patches.send(from: base, to: entries, pool: pool) {
       _ = try await SyncSession.runSender(
@@ -211,7 +212,8 @@ struct MirrorSource: Sendable {
     // This session deletes no key, so it needs no guard before it falls back to a comparison.
     var origin = origin
     origin.compares = true
-    let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
+    let transport = RoundTransport(
+      stream: stream, origin: origin, settings: start.settings, meter: options.meter)
     let deadlines: any SyncSource = content.deadlines ?? DeadlineTable()
     _ = try await SyncSession.runSender(source: deadlines, over: transport, options: options, pool: pool)
   }
@@ -272,17 +274,33 @@ private final class RoundTransport: SyncTransport {
   let origin: MirrorOrigin
   /// The client's requests. Those of the target's operator take precedence.
   let settings: [Setting]
+  private let meter: SyncMeter
   private let isContinued = Atomic(false)
+  private let lastReport: Mutex<AdaptationReport?> = Mutex(nil)
 
-  init(stream: MirrorStream, origin: MirrorOrigin, settings: [Setting]) {
-    (self.stream, self.origin, self.settings) = (stream, origin, settings)
+  init(stream: MirrorStream, origin: MirrorOrigin, settings: [Setting], meter: SyncMeter) {
+    (self.stream, self.origin, self.settings, self.meter) = (stream, origin, settings, meter)
   }
 
   /// Whether the session has ended with the target's request for the deadlines.
   var needsDeadlines: Bool { isContinued.load(ordering: .relaxed) }
   var link: ConnectionLink? { stream.call.link }
 
-  func send(_ message: SyncMessage) async throws { try await stream.send(.sync(message.encode())) }
+  func send(_ message: SyncMessage) async throws {
+    if let report = report(before: message) { try await stream.send(.sync(report.encode())) }
+    try await stream.send(.sync(message.encode()))
+  }
+
+  /// A client with settings sums up the controller's reports. They can travel only within a session, so they accompany data.
+  private func report(before message: SyncMessage) -> SyncMessage? {
+    switch message {
+    case .chunk, .rootPatch:
+      guard !settings.isEmpty, let report = meter.report else { return nil }
+      return lastReport.withLock { exchange(&$0, with: report) } == report ? nil : .report(report)
+    default: return nil
+    }
+  }
+
   func finish() async throws -> Bool { true }
 
   func receive() async throws -> SyncMessage? {

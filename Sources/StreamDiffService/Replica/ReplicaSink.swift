@@ -18,9 +18,11 @@ public final class ReplicaSink: SyncSink {
   ///
   /// A distant quorum needs more. Only proposed commands raise the limit, so the `BulkWindow` bounds the excess of all sessions.
   private func commandLimit(_ state: State) -> Int {
-    let forDistance = (replica.bulk?.window.bytesForDistance ?? 0) / Self.commandBytes
+    let forDistance = replica.bulk?.window.bytesForDistance ?? 0
+    // Most of a small command's cost is fixed, so fewer of them carry more of a stream's patches.
+    if state.isStream, forDistance == 0, state.acceptedBytes < Self.commandBytes / 4 { return 2 }
     return (state.sharesSyncs || state.openSync != nil ? BatchFill.sharingCommands + 1 : placesPieces ? 8 : 4)
-      + min(forDistance, state.commandsInFlight - state.gathered.count)
+      + min(forDistance / Self.commandBytes, state.commandsInFlight - state.gathered.count)
   }
 
   private struct State {

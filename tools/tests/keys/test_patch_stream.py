@@ -164,16 +164,17 @@ def test_no_patch_is_lost_or_applied_twice_when_the_leader_changes(group, fault)
             if end == total:
                 assert max(map(check, peer.finish())) == total
                 break
-            peer.send([source.operation(end + 1)], is_last=False)
+            peer.send([source.operation(peer.ordinal + 1)], is_last=False)
             if fault == "kill":
                 leader.kill()
             else:
                 lead(group, group.followers()[0])
-                peer.send([source.operation(end + 2)], is_last=False)
+                peer.send([source.operation(peer.ordinal + 1)], is_last=False)
             with pytest.raises(grpc.RpcError) as failure:
                 for result in peer.results:
                     answered = check(result)
-            assert failure.value.code() == grpc.StatusCode.UNAVAILABLE
+            is_redirect = "streamdiff-leader" in dict(failure.value.trailing_metadata() or ())
+            assert failure.value.code().name == ("FAILED_PRECONDITION" if is_redirect else "UNAVAILABLE")
         if fault == "kill":
             group.leader()
             group.rejoin(leader)

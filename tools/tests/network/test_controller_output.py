@@ -33,7 +33,7 @@ def test_a_long_transfer_says_what_limited_it(tmp_path, server, source):
 
 def test_any_flag_ends_a_transfer_with_the_summary(tmp_path, server):
     source = write_tree(tmp_path / "source", {"text": random.Random(2).randbytes(100_000).hex().encode()})
-    flags = ["--policy=fixed", "--chunk=8KiB", "--level=5", "--delta=never"]
+    flags = ["--policy=fixed", "--chunk=8KiB", "--level=5", "--delta=never", "--rate-max=200kB"]
     line = r"20\d\.\d kB as 1\d\d\.\d kB, zstd 5; .*limit \(.*B/s, round trip [\d.]+ ms, .*loss, chunks of 8KiB\)\n"
     with Server(tmp_path / "target") as target:
 

@@ -21,6 +21,7 @@ from google.protobuf import text_format
 import sync_client
 from certificates import Authority
 from initialized_server import InitializedServer
+from member_patches import lead
 from stock_files import module
 from streamdiff_tools import ROOT, Server, free_port, keyspace, run, run_json
 
@@ -175,21 +176,22 @@ def test_a_bad_line_ends_the_input_behind_the_lines_before_it(server, examples, 
 
 
 def test_a_followed_input_survives_the_loss_of_the_leader(group, examples):
-    leader = group.leader()
     with examples.following(group.address) as process:
-        for start in range(0, 300, 100):
+        for start in range(0, 400, 100):
             process.stdin.writelines(
                 json.dumps({f"{n}": "v", "last": f"{n}"}) + "\n" for n in range(start, start + 100)
             )
             process.stdin.flush()
             printed = [process.stdout.readline()]
             if start == 100:
-                leader.kill()
+                lead(group, successor := group.followers()[0])
+            elif start == 200:
+                successor.kill()
             printed += [process.stdout.readline() for _ in range(99)]
             assert [line.split(":")[0] for line in printed] == [f"line {start + n + 1}" for n in range(100)]
         process.stdin.close()
         assert process.wait(120) == 0
-    content = {b"%d" % number: b"v" for number in range(300)} | {b"last": b"299"}
+    content = {b"%d" % number: b"v" for number in range(400)} | {b"last": b"399"}
     assert printed[-1].split()[-1] == keyspace(group.leader())["root"] == sync_client.root_of(content).hex()
 
 
