@@ -15,7 +15,11 @@ extension SyncService {
     _ options: inout SenderOptions
   ) async throws -> [RootPatch] {
     guard let request = hello.pullRequest, hello.mark == .zero else { return [] }
-    replica.patches.notePull(of: hello.keyspace, by: transport.peer, with: options.tuning.settings)
+    // A receiver with settings of its own asks for no single round. They arrive too late for the choice of a patch, and may
+    // limit its traffic, so it gets the small one.
+    var settings: AdaptationSettings = options.tuning.settings
+    if !request.isSingleRound { settings.delta = .always }
+    replica.patches.notePull(of: hello.keyspace, by: transport.peer, with: settings)
     let isArchive = try await isArchive(source)
     var response = PullResponse(isArchive: isArchive)
     if hello.isPartial { response.completeRoot = source.tree.root }

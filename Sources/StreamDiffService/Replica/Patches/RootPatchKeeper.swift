@@ -101,15 +101,16 @@ final class RootPatchKeeper: Sendable {
   }
 
   /// Keeps a patch from `makeSpool` for later receivers, in place of an encoding. The caller must have decoded it against
-  /// this keyspace, and found its root.
+  /// this keyspace, and found its root. Only `roughPatch` finds one that is rough or has quick frames. Blocks.
   func adopt(_ patch: RootPatch, in keyspace: KeyspaceRecord) {
     let key = RootPatchCache.Key(keyspace: keyspace.id, from: patch.header.from, to: patch.header.to.root)
+    let isProvisional: Bool = patch.isRough || (try? patch.hasQuickFrames()) == true
     state.update { state in
       guard !state.isStopped, store.keyspace(named: keyspace.name) == keyspace else { return }
-      state.cache.insert(patch, for: patch.isRough ? key.rough : key)
+      state.cache.insert(patch, for: isProvisional ? key.rough : key)
     }
     bell.ring()
-    guard patch.isRough else { return }
+    guard isProvisional else { return }
     Task { [weak state] in
       try? await Task.sleep(for: Self.roughLifetime)
       state?.update { $0.cache.insert(nil, for: key.rough) }
