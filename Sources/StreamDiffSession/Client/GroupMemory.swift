@@ -90,6 +90,7 @@ package final class GroupMemory: Sendable {
       state.known.learn(from: standing)
       let sites = claim.sites?.split(separator: " ").prefix(GroupSuccession.maximumSites) ?? []
       state.store.sites.formUnion(sites.map(String.init))
+      if sites.isEmpty, standing.succession.hasForcing { state.store.sites.insert(GroupStore.anySite) }
       if state.savesNews, state.store.savedPart(of: state.known) != before { save(&state) }
       // The call on this connection ends with the reason, which closing the connection would hide.
       Self.closeSupersededLinks(of: state, except: link)

@@ -2,9 +2,12 @@ import StreamDiffCore
 
 /// Saves what a client knows of forced groups, beside its `AddressStore`. Calls block.
 ///
-/// Each CA has its own file, because a server may speak only for the groups that share its CA. All cleartext servers share one.
-/// A forcing goes into a file for each of the group's addresses instead, because a clone has the CA and the ids of its original.
+/// There is a file for each CA and address. A server may speak only for the groups that share its CA, and a clone has the CA
+/// and the ids of its original. All cleartext servers count as one CA.
 struct GroupStore: Sendable {
+  /// Stands for all addresses. Release 0.10.0 saves only this file, and its servers name no sites.
+  static let anySite: String = ""
+
   private let directories: [PrivateDirectory] = AddressStore.directories(suffix: ".groups")
   private let authorities: [Digest]
   private let isCleartext: Bool
@@ -17,10 +20,12 @@ struct GroupStore: Sendable {
     self.authorities = isCleartext ? [SHA256.digest(Array("cleartext".utf8))] : authorities
   }
 
-  private var names: [Digest] { authorities + siteNames }
+  private var names: [Digest] { names(of: sites.union([Self.anySite])) }
 
-  private var siteNames: [Digest] {
-    authorities.flatMap { authority in sites.sorted().map { SHA256.digest(authority.bytes + $0.utf8) } }
+  private func names(of sites: Set<String>) -> [Digest] {
+    authorities.flatMap { authority in
+      sites.sorted().map { $0 == Self.anySite ? authority : SHA256.digest(authority.bytes + $0.utf8) }
+    }
   }
 
   /// The files that exist.
@@ -52,7 +57,7 @@ struct GroupStore: Sendable {
     for directory in directories {
       do {
         return try directory.withLock {
-          for name in known.hasForcing ? siteNames : authorities {
+          for name in names(of: sites) {
             try write(savedPart(of: known), as: name, in: directory)
           }
         }

@@ -83,18 +83,13 @@ struct MemberInvitation {
     if staysLearner { return try await awaitStandby(node, called: name, through: known) }
     Output.note("added \(name), which votes once it has the group's data\n")
     try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
-    unlink(promotionMark(of: node))
+    unlink(ServerSetup.promotionMark(of: node, in: directory))
     reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
     if others.count == 1 { warnOfOlderTokens(naming: others[0]) }
   }
 
-  /// An empty file that tells an interrupted invitation from the renewal of a standby.
-  private func promotionMark(of node: NodeID) -> String {
-    "\(directory)/invitations/\(node.rawValue).promote"
-  }
-
   private func staysLearner(_ node: NodeID, in members: [ServerStatus.Member]) throws -> Bool {
-    let mark = promotionMark(of: node)
+    let mark = ServerSetup.promotionMark(of: node, in: directory)
     let role = members.first { $0.nodeID == node.rawValue }?.role
     if isLearner || role == "voter" {
       unlink(mark)

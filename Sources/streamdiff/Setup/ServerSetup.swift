@@ -207,10 +207,16 @@ extension ServerSetup {
     return invited
   }
 
+  /// An empty file that tells an interrupted invitation from the renewal of a standby.
+  static func promotionMark(of node: NodeID, in directory: String) -> String {
+    "\(directory)/invitations/\(node.rawValue).promote"
+  }
+
   /// Makes this the setup of a single server.
   func forgetGroup() throws(TLSError) {
     for invitation in try Self.invitations(in: directory) {
       unlink("\(invitationsPath)/\(invitation.node.rawValue)")
+      unlink(Self.promotionMark(of: invitation.node, in: directory))
     }
     rmdir(invitationsPath)
     unlink(memberPath)

@@ -167,8 +167,10 @@ extension SiteGroup {
     heal()
     try run(until: "the west's fence") { host.isFenced }
     try awaitWrites(in: first)
+    let printed = host.fence?.succession.idToForce(successor)
+    try requireRefusal(toForce: host) { if case .unfenceable = $0 { true } else { false } }
     for host in east { stop(host) }
-    let group = try force(host, naming: host.fence?.succession.idToForce(successor), comparesLogs: true)
+    let group = try force(host, naming: printed, comparesLogs: true)
     try awaitWrites(in: group)
     try requireWrites(of: successor, on: host)
     return group

@@ -82,7 +82,8 @@ def test_a_backup_of_single_keyspaces_remembers_a_private_directory(server, tmp_
         run("pull", tmp_path / destination, "--keyspace", name, *flags, **place)
         return stat.S_IMODE((tmp_path / destination).stat().st_mode) == 0o700
 
-    assert is_private("a", "closed", "--backup", backups) and not is_private("b", "open", "--backup", backups)
+    flag = "--backup" if verb == "publish" else "--repo"
+    assert is_private("a", "closed", flag, backups) and not is_private("b", "open", flag, backups)
     run("repo", "restore", backups, "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored") as restored:
         assert is_private("c", "closed", server=restored) and not is_private("d", "open", server=restored)

@@ -49,7 +49,7 @@ def test_a_standby_that_was_down_for_its_renewal_stays_a_learner(tmp_path):
     with TwoSites(tmp_path) as sites:
         west = sites.add(sites.west, "--learner")
         west.stop()
-        wait_until(lambda: "unreachable" in sites.operate("member", "list").stdout, 60, "the loss of contact")
+        wait_until(lambda: "is unreachable" in sites.operate("health", code=None).stdout, 60, "the loss of contact")
         words = ("invite", "--member", west.public, "--json", "--setup", sites.east[0].setup)
         with BackgroundCommand(tmp_path, *words) as invite:
             invite.wait_until(invite.lines, "the member's line")

@@ -11,6 +11,8 @@ package struct ForcePlan: Sendable {
     case superseded(GroupID, by: GroupSuccession.Record)
     case removed(from: GroupID)
     case newerLog(NodeID, address: String)
+    /// The successor has removed the forced member, so it will never call that one and be fenced.
+    case unfenceable(GroupSuccession.Record)
 
     package var description: String { "\(fact): \(remedy)" }
 
@@ -21,6 +23,7 @@ package struct ForcePlan: Sendable {
         "\(successor.location) has already superseded group \(group)"
       case .removed(let group): "group \(group) has removed this member"
       case .newerLog(let node, let address): "member \(node.rawValue) at \(address) has a newer log"
+      case .unfenceable(let successor): "\(successor.location) still runs, and would not be fenced"
       }
     }
 
@@ -35,6 +38,7 @@ package struct ForcePlan: Sendable {
       case .removed:
         "force one of its present members, or start this one with an empty data directory, and add it again"
       case .newerLog: "force that member instead. To give up the writes that only it has, stop it first"
+      case .unfenceable: "stop its members first"
       }
     }
   }
@@ -82,6 +86,8 @@ package struct ForcePlan: Sendable {
     var refusal: Refusal?
     if isRemoved {
       refusal = .removed(from: group)
+    } else if let successor, known.isVoid(own), answers.contains(where: { $0.group == successor.group }) {
+      refusal = .unfenceable(successor)
     } else if let successor, successor.group != named, !known.isVoid(own) {
       refusal = .superseded(group, by: successor)
     } else if Self.haveQuorum(answers, without: directory, in: members, newest: own) {

@@ -66,6 +66,12 @@ struct PushTransfer {
     return local
   }
 
+  /// Keeps a private directory private when a channel is restored.
+  private func modeInBackup() async -> TopMode? {
+    guard case .backup(let content, _) = source else { return nil }
+    return await (content as? BackupVersion)?.topMode()
+  }
+
   /// Connects after a scan.
   /// - Returns: `nil` if the keyspace is an archive, and the scan has left out attributes that it keeps.
   func prepare(
@@ -73,6 +79,7 @@ struct PushTransfer {
     _ client: any PushClient
   ) async throws -> PushAttempt? {
     var session = session(local.kind, exclusions)
+    if let mode = await modeInBackup(), mode != .open { session.topMode = mode }
     if case .export(let export) = local, export.isPartial {
       observer.warn("\(source.name) is a partial export, so nothing is deleted")
       session.rules.deletions = .none

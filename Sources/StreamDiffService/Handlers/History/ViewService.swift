@@ -56,6 +56,7 @@ struct ViewService: Sendable {
         if space >= 0 { leased.histories[name] = history }
       }
       for name in manifest.keyspaces.filter({ $0.kind == .directory }).map(\.name) {
+        leased.topModes[name] = .closed
         guard let modes = try? view.topModes(of: name) else { continue }
         let versions: [VersionRecord] = leased.histories[name]?.versions ?? []
         leased.topModes[name] = versions.reduce(modes.mode(of: nil)) {
