@@ -123,7 +123,7 @@ def test_the_scan_runs_before_the_server_has_answered(fleet, server):
         assert job.process.wait(90) == 0
 
 
-def test_an_unchanged_release_opens_few_files_and_lists_each_directory_once(fleet, tmp_path):
+def test_an_unchanged_release_reads_each_directory_and_the_deploy_file_once(fleet, tmp_path):
     files = {f"d{index % 3}/inner/f{index}": b"%d" % index for index in range(9)}
     source = write_tree(tmp_path / "source", files | {".streamdiffdeploy": b"exec = true\n"})
     wait_until_cacheable()
@@ -134,7 +134,8 @@ def test_an_unchanged_release_opens_few_files_and_lists_each_directory_once(flee
     # A listing takes one call for the names, and one to find their end.
     listed = collections.Counter(re.findall(rf"getdents64\(\d+<{re.escape(str(source))}([^>]*)>", trace))
     assert len(listed) == 7 and set(listed.values()) == {2}
-    assert trace.count(f'"{source}/.streamdiffdeploy"') == 1
+    # The scan cache may open it with O_PATH, to identify its device.
+    assert len(re.findall(rf'"{re.escape(str(source))}/.streamdiffdeploy", (?!\S*O_PATH)', trace)) == 1
 
 
 @contextlib.contextmanager
