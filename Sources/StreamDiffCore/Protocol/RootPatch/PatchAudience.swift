@@ -22,8 +22,11 @@ package struct PatchAudience: Sendable {
   package func link(to host: String) -> KnownLink? { links.new[host] ?? links.old[host] }
 
   package mutating func note(_ link: KnownLink, to host: String, pushingTo keyspace: KeyspaceName? = nil) {
-    // No host has such a name.
-    if let keyspace { note(link, to: "/\(keyspace)") }
+    if let keyspace {
+      // A host may upload more slowly than it pulls. No host has such names.
+      note(link, to: "<\(host)")
+      note(link, to: "/\(keyspace)")
+    }
     if links.new.count == Self.capacity { links = ([:], links.new) }
     links.new[host] = link
   }
@@ -32,7 +35,7 @@ package struct PatchAudience: Sendable {
   /// whole pieces are quicker. Each job of a CI service may have a new address, so the keyspace's last publisher stands in
   /// for an unknown one.
   package func takesRoughPatch(of keyspace: KeyspaceName, from host: String) -> Bool {
-    guard let link = link(to: host) ?? link(to: "/\(keyspace)"), !link.isSlow else { return false }
+    guard let link = link(to: "<\(host)") ?? link(to: "/\(keyspace)"), !link.isSlow else { return false }
     return link.roundTrip >= .milliseconds(5)
       || IPAddress(host.filter { $0 != "[" && $0 != "]" })?.isLoopback == false
   }

@@ -24,6 +24,8 @@ import Testing
     func takes(_ link: KnownLink?, at host: String, from asking: String? = nil) -> Bool {
       var audience = PatchAudience()
       if let link { audience.note(link, to: host, pushingTo: .default) }
+      // A pull says nothing about the uplink.
+      audience.note(Self.fast, to: host)
       return audience.takesRoughPatch(of: .default, from: asking ?? host)
     }
     let near = KnownLink(rate: 1e8, roundTrip: .microseconds(50))
