@@ -14,7 +14,7 @@ from idle_processes import wait_until_idle
 from member_patches import lead
 from memory import MIB
 from stock_files import module
-from streamdiff_tools import keyspace, rss_anon, run, run_json, wait_until
+from streamdiff_tools import Server, keyspace, rss_anon, run, wait_until
 from sync_client import Counters, chunk, put_if_absent, root_of, varint
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
@@ -193,16 +193,16 @@ def test_a_peer_that_reads_no_results_is_stopped_until_it_does(server):
 
 
 @pytest.mark.alone
-def test_memory_stays_flat_over_100_000_patches(server):
+def test_memory_stays_flat_over_100_000_patches(tmp_path):
     memory = []
-    with peer_of(server) as peer:
-        for number in range(100_000):
-            peer.change({b"%d" % (number % 1000): b"%d" % number})
-            if number >= 256:
+    with Server(tmp_path / "data", "--watch-history", "1MiB") as server, peer_of(server) as peer:
+        for number in range(1, 100_001):
+            peer.change({b"key": b"%d" % number})
+            if number > 512:
                 next(peer.results)
-            if number % 10_000 == 9_999:
+            if number % 10_000 == 0:
+                # This empties the state's write buffer, which has a limit of its own.
+                run("compact", server=server)
                 memory.append(rss_anon(server.pid))
-        assert peer.finish()[-1].entries == 1000
-    # The state's write buffer takes about 200 bytes for each put, up to its own limit.
-    assert memory[-1] - memory[1] < 32 * MIB, [each // MIB for each in memory]
-    assert run_json("get", "999", server=server)["value"] == "99999"
+        assert peer.finish()[-1].root == root_of({b"key": b"100000"})
+    assert min(memory[-2:]) - max(memory[:2]) < 16 * MIB, [each // MIB for each in memory]
