@@ -162,7 +162,7 @@ def test_a_machine_ignores_a_removed_first_host_that_was_forced(first, tmp_path)
         force_new_group(first)
         second.start()
         third.start()
-        wait_until(lambda: "forced from a member that had been removed" in first.log_text(), 60, "the fence")
+        wait_until(lambda: "has removed the forced member" in first.log_text(), 60, "the fence")
         publish(first, "three")
         machine.wait_for("three")
         assert "staying with the group" not in machine.stderr.read_text(), "it has used the forced host"
