@@ -43,8 +43,18 @@ extension StreamDiffClient {
       {
         pending = [member.description]
       }
-      if pending.isEmpty { return health }
+      guard pending.isEmpty else { continue }
+      if !hasSearched { await learnAddresses(of: health, timeout: timeout) }
+      return health
     }
+  }
+
+  /// The survey's own connections teach the address book nothing, so one ordinary call follows if it has met new members.
+  private func learnAddresses(of health: GroupHealth, timeout: Duration) async {
+    guard let book = connection.addressBook, health.leader != nil, !health.group.isEmpty else { return }
+    let known = Set((connection.servers + book.fallbacks).map(\.description))
+    guard !known.isSuperset(of: health.rows.map(\.member.address)) else { return }
+    _ = try? await withDeadline(.now + timeout) { await self.respondingMember() }
   }
 
   /// Empty if this client takes any group.

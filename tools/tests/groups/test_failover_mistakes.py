@@ -159,3 +159,21 @@ def test_a_failover_on_a_clone_leaves_the_original_usable(group, tmp_path, monke
     assert list(tmp_path.glob("laptop/streamdiff/addresses/*.groups"))
     eventually("put", "key", "later", server=group)
     assert run("get", "key", server=group).stdout == "later"
+
+
+def test_health_teaches_a_token_the_members_that_it_lists(tmp_path):
+    with TwoSites(tmp_path) as sites:
+        first = sites.token("--operator", "--name=first")
+        sites.add(sites.west, "--learner")
+        sites.await_agreement()
+        (east,), (west,) = sites.east, sites.west
+        laptop = {"STREAMDIFF_TOKEN": first, "XDG_STATE_HOME": tmp_path / "laptop"}
+        assert west.public in command("health", code=None, **laptop).stdout
+        east.kill()
+        west.force()
+        east.empty()
+        east.start()
+        refusal = command("health", code=4, **laptop | {"XDG_STATE_HOME": tmp_path / "other"}).stderr
+        assert "add `--server` with the address of a member" in refusal
+        command("member", "add", f"{east.node}={east.public}", "--promote", **laptop)
+        assert sites.roles() == {east.node: "voter", west.node: "voter"}

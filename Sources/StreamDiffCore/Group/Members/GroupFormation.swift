@@ -104,7 +104,7 @@ public struct GroupFormation: Hashable, Sendable {
     guard let group = existingGroup else {
       return
         "member \(node) waits for a group: add it there by `streamdiff member add \(node)=HOST:PORT`, with this "
-        + "server's address"
+        + "server's address. To reach that group, add `--server` with the address of a member that serves"
     }
     let address = group[own.node]?.address ?? listedAddress ?? "HOST:PORT"
     let add = "`streamdiff member add \(node)=\(address) --promote`"
