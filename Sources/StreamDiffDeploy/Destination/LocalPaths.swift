@@ -58,7 +58,7 @@ package struct LocalPaths: Sendable {
       }
       throw FileError(
         .refused,
-        "the shared paths \(printable(inner.path)) and \(printable(outer.path)) lie in one another: omit one, and remove its link from the current tree"
+        "the shared path \(printable(inner.path)) lies in the shared path \(printable(outer.path)): omit one, and remove its link from the current tree"
       )
     }
     self.shared = shared
