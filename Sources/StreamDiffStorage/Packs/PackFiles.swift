@@ -129,13 +129,10 @@ final class PackFiles: Sendable {
   func write(_ parts: [UnsafeRawBufferPointer], at offset: UInt64, to path: String, shared: SharedSync? = nil)
     throws(StorageError)
   {
-    if let shared {
-      return try shared.file(at: path, on: fileSystem).write(gathering: parts, at: offset, .packWrite)
-    }
-    // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
-    let file: any File = try fileSystem.open(path, .write)
-    try file.write(gathering: parts, at: offset, .packWrite)
-    try file.sync(.packData)
+    // The kernel reports a failed write once for each descriptor, so only appends that share a sync may share one.
+    let sync: SharedSync = shared ?? SharedSync()
+    try sync.file(at: path, on: fileSystem).write(gathering: parts, at: offset, .packWrite)
+    if shared == nil { try sync.sync() }
   }
 
   /// Like `share`, for a directory that takes no link.
