@@ -117,7 +117,9 @@ def test_machines_take_a_detached_standby_for_a_restored_server(server, west, tm
     deploy("equal", west)
     # v2 follows v3 as a release, after which browsers may still ask for the former files.
     assert (tmp_path / "equal/.streamdiff-previous/page").read_text() == "three"
-    run("rollback", "app", "--no-wait", server=west)
+    # One machine ran a version that the west has never had.
+    assert "--to v1" in run("rollback", "app", "--no-wait", server=west, codes=(5,)).stderr
+    run("rollback", "app", "--to=v1", "--no-wait", server=west)
     deploy("equal", west)
     assert not (tmp_path / "equal/.streamdiff-previous").exists()
 
