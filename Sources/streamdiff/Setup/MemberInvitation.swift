@@ -93,8 +93,8 @@ struct MemberInvitation {
     let role = members.first { $0.nodeID == node.rawValue }?.role
     if isLearner || role == "voter" {
       unlink(mark)
-    } else if role == nil {
-      try CredentialFile.replace(mark, [], access: .init(mode: 0o644))
+    } else if role == nil, !PathText.exists(mark) {
+      try CredentialFile.create(mark, [], mode: 0o644)
     } else if role == "learner", !PathText.exists(mark) {
       Output.note(
         "member \(node.rawValue) stays a learner; `streamdiff member promote \(node.rawValue)` lets it vote\n"
