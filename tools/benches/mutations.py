@@ -549,7 +549,7 @@ PACK_MUTATIONS = [
         "packs: a log takes the places of another",
         f"{PACKS}/LogPacks.swift", "places.owner === owner && ", "", "LogPackTests",
     ),
-    ("packs: a record names bytes that are not synced", f"{PACKS}/PackFiles.swift", "try file.sync(.packData)", "", "PackedHistoryTests/crashes"),
+    ("packs: a record names bytes that are not synced", f"{PACKS}/PackFiles.swift", "if shared == nil { try sync.sync() }", "", "PackedHistoryTests/crashes"),
     ("packs: a record names a pack whose name is not synced", f"{PACKS}/PackFiles.swift", "try syncNames(in: directory)", "", "PackedHistoryTests/crashes"),
     (
         "packs: a restart writes over a pack",
