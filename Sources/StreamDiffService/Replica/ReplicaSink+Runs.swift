@@ -21,3 +21,8 @@ extension ReplicaSink {
     var bytes: Int { runs.reduce(0) { $0 + $1.bytes } }
   }
 }
+
+extension Hello {
+  /// The keyspace whose roles and rules apply to the session: `NAME` for `NAME@deadlines`.
+  var governingKeyspace: KeyspaceName { keyspace.deadlinesOwner ?? keyspace }
+}

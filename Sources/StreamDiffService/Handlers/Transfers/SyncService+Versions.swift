@@ -69,8 +69,3 @@ extension SyncService {
     counters.push.add(1)
   }
 }
-
-extension Hello {
-  /// The keyspace whose roles and rules apply to the session: `NAME` for `NAME@deadlines`.
-  var governingKeyspace: KeyspaceName { keyspace.deadlinesOwner ?? keyspace }
-}
