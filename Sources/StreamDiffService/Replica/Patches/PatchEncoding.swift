@@ -133,7 +133,9 @@ struct PatchEncoding {
         var encoder = try RootPatchEncoder(
           changes, kind: job.keyspace.kind, omitting: job.omitted, searches: !isFirstCopy)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
-        if isAwaited, job.origin != .mirror, job.replacedPatch == nil {
+        // Whoever has not taken the publisher's quick patch needs the small one.
+        let hadRoughPatch: Bool = state.withLock { $0.cache.knows(key.rough) }
+        if isAwaited, job.origin != .mirror, job.replacedPatch == nil, !hadRoughPatch {
           let effort = keeper.effort(for: job.keyspace.name)
           encoder.effort = { effort }
         }
